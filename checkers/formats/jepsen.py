@@ -6,7 +6,8 @@ an earlier :time than a line above them, and where the first of them is.
 
 Jepsen's clients may leave a read's value out, so an ok read of nil says nothing: facts["nil_reads"] is
 "unrecorded". The nemesis' operations are not among History.ops; facts["nemesis_ops"] counts them, and
-facts["faults"] says when faults lasted (faults.py).
+facts["faults"] says when faults lasted (nemesis.py). facts["final_reads"]["ops"] lists the invocations of the
+reads that are marked :final?.
 """
 
 from __future__ import annotations
@@ -125,7 +126,8 @@ class _Operations:
         if "invoke" not in maps[1]:
             position, maps = _with_invocations(position, maps)
         self.position = position
-        self._names, self.type, self.f, self.value, self.time, self.index, self.node, self.error = maps
+        self._names, self.type, self.f, self.value, self.time, self.index, self.node, self.error = maps[:8]
+        self._final = maps[8]
         self.process: list[int] = []
         self._clock = [time if timed and isinstance(time, _NUMBER) else math.nan for time in self.time]
 
@@ -185,6 +187,21 @@ class _Operations:
             )
             raise self.fault(at, f"index {later} after a larger one; a history's order is the order in time")
         return self.index
+
+    def final_reads(self) -> list[int]:
+        """Return the indices of the invocations that are marked :final?, or whose completions are."""
+        if not any(self._final):
+            return []
+        invoked: dict[int, int] = {}
+        marked = set()
+        for index, process, kind, final in zip(
+            self.indices(), self.process, self.type, self._final, strict=True
+        ):
+            if kind == "invoke":
+                invoked[process] = index
+            if final:
+                marked.add(invoked[process])
+        return sorted(marked)
 
     def _invoke(self, at: int, before: int | None) -> None:
         """Read an unusual invocation. Raises ValueError."""
@@ -250,6 +267,8 @@ class _Timeline:
         self._facts: dict[str, Any] = {"nemesis_ops": len(self._nemesis)}
         if nil_reads:
             self._facts["nil_reads"] = nil_reads
+        if marked := operations.final_reads():
+            self._facts["final_reads"] = {"ops": marked}
 
     def history(self, order: Order | None) -> History:
         """Raises HistoryError where the order cannot be told."""

@@ -40,6 +40,7 @@ class OpMap(NamedTuple):
     index: Any
     node: str | None
     error: str | None
+    final: Any = None
 
     @classmethod
     def of(cls, record: Any) -> OpMap:
@@ -66,6 +67,7 @@ class OpMap(NamedTuple):
             record.get("index"),
             node if type(node) is str else None,
             _error(record.get("error")),
+            record.get("final?", record.get("final")),
         )
 
 
@@ -129,6 +131,8 @@ _PATTERNS = {
     "index": f"({_NUMBER})",
     "node": r'("[^"\\\n]*+"|nil)',
     "error": f"{_TAG}({_VALUE})",
+    "final?": "(true|false|nil)",
+    "final": "(true|false|nil)",
 }
 _OTHER = r"(?:nil|true|false|:[\w-]++|-?[0-9]++)"
 # More shapes of lines than these, or more lines of a shape of their own, are left to the parser.
@@ -181,7 +185,7 @@ class _Shape:
     whole line where it has another shape."""
 
     def __init__(self, keys: Sequence[str]) -> None:
-        self.fields = [key for key in keys if key in _PATTERNS]
+        self.fields = [key.removesuffix("?") for key in keys if key in _PATTERNS]
         fields = "[ ,]++".join(f":{re.escape(key)} {_PATTERNS.get(key, _OTHER)}" for key in keys)
         line = rf"[^\S\n]*+(?:\#jepsen\.history\.Op ?)?\{{{fields}\}}(?:[^\S\n]|,)*+"
         self.find: Callable[[str], list[tuple[str, ...]]]
