@@ -3,7 +3,7 @@
 Systems such as etcd, Redis or NATS tell each other one address a node, so a proxy cannot tell by the address
 that was dialled which link it is. Here each node has one proxy a port, and the process that dialled tells
 the link (owners.py). Connections of a node to itself and connections of clients run over no link and are
-never cut.
+never cut. A node sees its peers call from their public addresses, since some systems dial back to these.
 """
 
 from __future__ import annotations
@@ -13,20 +13,28 @@ import os
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from random import Random
+from typing import Any
 
-from crosswind.clusters.addresses import BLOCKS, NETWORK, Address, listen, lock
+from crosswind.clusters.addresses import BLOCKS, NETWORK, Address, Pair, listen, lock
+from crosswind.clusters.bypasses import Bypasses
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.harmless import Harmless
 from crosswind.clusters.host import accept
 from crosswind.clusters.links import Link
 from crosswind.clusters.network import Network
-from crosswind.clusters.owners import owner
+from crosswind.clusters.owners import Owners
 from crosswind.clusters.proxy import Connection, prepare
+from crosswind.clusters.sockets import inode_of
 
 # The last number of a node's public address is that of its real one and this.
 PUBLIC = 100
 
 # {node: {port's name: address}}
 Book = dict[str, dict[str, Address]]
+# {node: {port's name: number}}
+Ports = Mapping[str, Mapping[str, int]]
+# The caller that is no node.
+CLIENT = ""
 
 
 class Route:
@@ -41,43 +49,66 @@ class Route:
 
 
 class Doors(Network):
-    """real, public: where each node listens, and where everybody dials it.
+    """The links between nodes on one block of addresses. Raises OSError if an address is taken.
 
-    groups:        returns {process group: node} of the nodes that run now
+    real, public:  where each node listens, and where other nodes dial it
+    members:       returns {pid: name} of all processes that run now
     delay_s:       one way, between every two nodes
     stall_limit_s: how long a connection may stall at a cut until it is reset
     """
 
     def __init__(
         self,
-        real: Book,
-        public: Book,
-        groups: Callable[[], Mapping[int, str]],
+        block: int,
+        ports: Ports,
+        members: Callable[[], Mapping[int, str]],
+        harmless: Harmless,
         *,
         delay_s: float,
         stall_limit_s: float,
         seed: int,
     ) -> None:
-        self.real, self.public = real, public
+        real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
+        real, public = self.real, self.public = _book(real_hosts, ports), _book(self._hosts, ports)
+        self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
         pairs = [(a, b) for a in real for b in real if a != b]
         self._links = {
             (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
         }
         self._routes = {pair: Route() for pair in pairs}
         self._proxies = self._routes  # type: ignore[assignment]
-        self._groups = groups
+        self._owners = Owners(lambda: {pid: name for pid, name in members().items() if name in real})
+        self._bypasses = Bypasses(self._owners, harmless)
+        self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if pairs else None
         self._stall_limit_s = stall_limit_s
         self._round_trip_timeout_s = 3.0
         self._loop = asyncio.get_running_loop()
         self._listeners: dict[socket.socket, None] = {}
         try:
-            for node, ports in public.items():
-                for name, address in ports.items():
+            for node, addresses in public.items():
+                for name, address in addresses.items():
                     listen(real[node][name]).close()  # free?
                     self._open(listen(address), node, real[node][name])
         except OSError:
             self.close()
             raise
+
+    def bypasses(self) -> list[str]:
+        if self._watching:
+            self._bypasses.look(ended=True)
+        return self._bypasses.seen()
+
+    def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        if seen := self.bypasses():
+            return {"doubt": seen[0]}
+        if not any(self._links[pair].has_carried for a, b in pairs for pair in ((a, b), (b, a))):
+            return {
+                "doubt": "no byte of the nodes has ever crossed these links; give other nodes node.address"
+            }
+        return {}
+
+    def _is_harmed(self) -> bool:
+        return any(link.harms() for link in self._links.values())
 
     def _open(self, listener: socket.socket, node: str, real: Address) -> None:
         self._listeners[listener] = None
@@ -89,44 +120,76 @@ class Doors(Network):
             return
         prepare(caller)
         try:
-            source = owner(caller.getpeername(), caller.getsockname(), self._groups())
+            source = self._caller(caller.getpeername(), caller.getsockname())
+            host = self._hosts.get(source or CLIENT)
+            if source is None:
+                source = self._stand_in(node, caller)
         except OSError:  # it was gone again
             caller.close()
             return
-        if source is None or source == node:
-            link = Link(source or "client", node, 0.0, Random(0), http2=False)
-            self._carry(caller, real, link, link, Route())
+        if source in (CLIENT, node):
+            there = back = Link(source or "client", node, 0.0, Random(0), http2=False)
+            route = Route()
         else:
             there, back = self._links[source, node], self._links[node, source]
-            self._carry(caller, real, there, back, self._routes[source, node])
-
-    def _carry(
-        self, caller: socket.socket, destination: Address, there: Link, back: Link, route: Route
-    ) -> Connection:
+            route = self._routes[source, node]
         connection = Connection(
             caller,
-            destination,
+            real,
             there,
             back,
             lambda ended: route.connections.pop(ended, None),
             stall_limit_s=self._stall_limit_s,
+            source_host=host,
         )
         route.connections[connection] = None
-        return connection
+
+    def _caller(self, source: Address, called: Address) -> str | None:
+        """Return the node that opened a connection, or CLIENT; None if the caller has closed its socket already."""
+        if source[0] in self._node_at:
+            return self._node_at[source[0]]
+        inode = inode_of(source, called)
+        if node := self._owners.find([inode]).get(inode):
+            return node
+        return CLIENT if inode and inode_of(source, called) else None
+
+    def _stand_in(self, node: str, caller: socket.socket) -> str:
+        """Return the source whose link carries what an unknown caller has sent to a node.
+
+        If a fault harms all links of the node alike, any of them is right. If it harms only some, it is not proven.
+        """
+        fates = {
+            (link.cut, link.extra_s, self._links[b, a].cut): a
+            for (a, b), link in self._links.items()
+            if b == node
+        }
+        if fates.keys() <= {(None, 0.0, None)} or not _has_sent(caller):
+            return CLIENT
+        if len(fates) == 1:
+            return next(iter(fates.values()))
+        self._bypasses.unknown_caller(node, caller.getsockname())
+        return CLIENT
 
     def close(self) -> None:
+        if self._watching:
+            self._watching.cancel()
         for listener in self._listeners:
             self._loop.remove_reader(listener)
             listener.close()
         super().close()
 
 
-def lease(
-    nodes: Sequence[str], ports: Mapping[str, int], make: Callable[[Book, Book], Doors]
-) -> tuple[int, Doors]:
-    """Take the first free block of addresses on which make(real, public) can open its doors.
+def _has_sent(caller: socket.socket) -> bool:
+    """Return whether a caller that has closed has sent bytes, unlike a probe of the port."""
+    try:
+        return bool(caller.recv(1, socket.MSG_PEEK))
+    except BlockingIOError:  # its bytes, or its end, are still in flight
+        return True
 
-    ports: {name: number}, the same on every node
+
+def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
+    """Take the first free block of addresses on which make(block) can open its doors.
+
     Returns (lock, doors): the block is leased until this descriptor is closed everywhere.
     Raises ClusterError if no block is free.
     """
@@ -136,18 +199,19 @@ def lease(
         if lock_fd is None:
             continue
         try:
-            return lock_fd, make(_book(block, 0, nodes, ports), _book(block, PUBLIC, nodes, ports))
+            return lock_fd, make(block)
         except OSError as error:  # another program listens there
             reason = str(error)
             os.close(lock_fd)
     raise ClusterError(f"no addresses are free for the nodes: {reason}")
 
 
-def _book(block: int, first: int, nodes: Sequence[str], ports: Mapping[str, int]) -> Book:
-    return {
-        node: {name: (f"{NETWORK}.{block}.{first + number}", port) for name, port in ports.items()}
-        for number, node in enumerate(nodes, 1)
-    }
+def _hosts(block: int, first: int, ports: Ports) -> dict[str, str]:
+    return {node: f"{NETWORK}.{block}.{first + number}" for number, node in enumerate(ports, 1)}
+
+
+def _book(hosts: Mapping[str, str], ports: Ports) -> Book:
+    return {node: {name: (hosts[node], port) for name, port in of.items()} for node, of in ports.items()}
 
 
 def texts(book: Book) -> dict[str, dict[str, str]]:

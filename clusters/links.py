@@ -70,6 +70,8 @@ class Link:
         self.passed_messages = 0
         self.held_bytes = 0
         self.held_connections = 0
+        self.delayed_bytes = 0  # since the last delay began
+        self.has_carried = False  # whether a byte has ever passed
         self._quiet_since_s = time.monotonic()
         self._rng = rng
         self._free_s = 0.0
@@ -135,11 +137,19 @@ class Flow:
     due.
 
     on_end(end): called when the sender's end has been passed on, or could not be
+    counted:     False for Crosswind's own measurements, whose bytes prove no fault
     """
 
     def __init__(
-        self, link: Link, source: socket.socket, *, client: bool, on_end: Callable[[End], None]
+        self,
+        link: Link,
+        source: socket.socket,
+        *,
+        client: bool,
+        on_end: Callable[[End], None],
+        counted: bool = True,
     ) -> None:
+        self.counted = counted
         self.link = link
         self.hold: CutKind | None = None
         # Whether a cut prevents the connection from being opened.
@@ -205,6 +215,8 @@ class Flow:
 
     def held_bytes(self) -> int:
         """Return the number of bytes that a cut holds back, here and in the kernel."""
+        if not self.counted:
+            return 0
         if self.hold == "packets":
             return self._held_bytes + self._queued_bytes + self.waiting_bytes()
         return self._held_bytes + (self._queued_bytes if self.kept_out else 0)
@@ -305,6 +317,8 @@ class Flow:
         self._last_due_s = due_s
         self._queue.append((due_s, what, messages))
         self._queued_bytes += size_bytes
+        if self.counted and self.link.extra_s:
+            self.link.delayed_bytes += size_bytes
         if self.hold == "packets":
             self._stall()
 
@@ -350,11 +364,13 @@ class Flow:
             if self._opposite:
                 self._opposite.end(End.RESET)
             return False
-        self.link.passed_bytes += sent
+        if self.counted:
+            self.link.passed_bytes += sent
+            self.link.has_carried = True
         self._queued_bytes -= sent
         if sent == len(data):
             self._queue.popleft()
-            self.link.count_messages(messages)
+            self.link.count_messages(messages if self.counted else 0)
             return True
         self._queue[0] = (due_s, data[sent:], messages)
         self._writing = True

@@ -81,14 +81,36 @@ class Network:
     def facts(self, pairs: Iterable[Pair]) -> dict[str, Any]:
         """Return {"a->b": facts} of these links and their reverses."""
         both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
-        return {self._links[pair].name: self._link(pair).facts() for pair in both}
+        links, doubts = [self._link(pair) for pair in both], self.doubts(list(both))
+        return {link.name: link.facts() | doubts for link in links}
+
+    def bypasses(self) -> list[str]:
+        """Return the ways around the links that were seen. Sites that know only the links' addresses have none."""
+        return []
+
+    def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        """Return {"doubt": why} if held or delayed bytes on these links prove no fault, else {}."""
+        return {}
 
     async def delay(self, pairs: Sequence[Pair], extra_s: float, jitter_s: float) -> dict[str, Any]:
         """Add to the links' own delay. Returns {}."""
         for pair in pairs:
             link = self._link(pair)
             link.extra_s, link.jitter_s = extra_s, jitter_s
+            if extra_s:
+                link.delayed_bytes = 0
         return {}
+
+    async def delayed(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        """Return {"a->b": {"delayed_bytes": int}} of the last delay. While it lasts, wait up to 2 s for a byte."""
+        links = [self._link(pair) for pair in pairs]
+        deadline_s = time.monotonic() + CUT_SEEN_WITHIN_S
+        while time.monotonic() < deadline_s:
+            if any(link.delayed_bytes or not link.extra_s for link in links):
+                break
+            await asyncio.sleep(0.01)
+        doubts = self.doubts(pairs)
+        return {link.name: {"delayed_bytes": link.delayed_bytes} | doubts for link in links}
 
     async def round_trips_ms(self, pairs: Sequence[Pair]) -> list[float | None]:
         """Return each pair's round trip, measured with an echo server at the end of its links; None: no
@@ -111,6 +133,7 @@ class Network:
             back,
             lambda ended: connections.pop(ended, None),
             stall_limit_s=self._stall_limit_s,
+            counted=False,
         )
         connections[connection] = None
         trips_ms: list[float] = []

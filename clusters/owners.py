@@ -1,4 +1,4 @@
-"""Finds out which node opened a loopback connection, from the process that holds the other end's socket.
+"""Finds out which node holds a socket.
 
 On loopback every caller has the source address 127.0.0.1, and many systems know each node by one address for
 all callers. So neither address tells who is calling, but the socket's inode does. Linux only; needs no root.
@@ -6,80 +6,45 @@ all callers. So neither address tells who is calling, but the socket's inode doe
 
 from __future__ import annotations
 
-import contextlib
-import errno
 import os
-import socket
-import struct
-from collections.abc import Iterator, Mapping
-from pathlib import Path
-
-from crosswind.clusters.addresses import Address
-
-# linux/netlink.h, linux/sock_diag.h and linux/inet_diag.h
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY = 4, 20
-_NLM_F_REQUEST, _NLMSG_ERROR = 1, 2
-_HEADER_BYTES = 16
-_INODE_AT = 68  # in struct inet_diag_msg
-_ANY = 0xFFFFFFFF
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 
-def owner(caller: Address, called: Address, groups: Mapping[int, str]) -> str | None:
-    """Return the node whose process opened the connection from `caller` to `called`; None: none of them.
+class Owners:
+    """The owners of sockets. members: returns {pid: node} of all processes of the nodes."""
 
-    groups: {process group: node}
-    """
-    inode = _inode(caller, called)
-    if inode is None:
-        return None
-    link = f"socket:[{inode}]"
-    # The leaders of the groups first: nearly always it is one of them.
-    for pid in groups:
-        if _holds(pid, link):
-            return groups[pid]
-    for pid, group in _others(groups):
-        if _holds(pid, link):
-            return groups[group]
-    return None
+    def __init__(self, members: Callable[[], Mapping[int, str]]) -> None:
+        self._members = members
+        self._known: Mapping[int, str] = {}
 
+    def find(self, inodes: Collection[int]) -> dict[int, str]:
+        """Return {inode: node} for those of the sockets that a node holds."""
+        wanted = {f"socket:[{inode}]": inode for inode in inodes if inode}
+        found: dict[int, str] = {}
+        for pid, node in self._processes() if wanted else ():
+            for file in _files(pid):
+                if file in wanted:
+                    found[wanted.pop(file)] = node
+                    if not wanted:
+                        return found
+        return found
 
-def _inode(local: Address, remote: Address) -> int | None:
-    """Ask the kernel for the inode of the socket with these addresses (man 7 sock_diag); None: it is gone.
-
-    Raises OSError if the kernel does not tell."""
-    ends = [struct.pack("!H", port) for _, port in (local, remote)]
-    ends += [socket.inet_aton(host).ljust(16, b"\0") for host, _ in (local, remote)]
-    request = struct.pack("=BBBxI", socket.AF_INET, socket.IPPROTO_TCP, 0, _ANY)
-    request += b"".join(ends) + struct.pack("=III", 0, _ANY, _ANY)
-    header = struct.pack("=IHHII", _HEADER_BYTES + len(request), _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, 0, 0)
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
-        kernel.send(header + request)
-        answer = kernel.recv(4096)
-    (kind,) = struct.unpack_from("=H", answer, 4)
-    if kind == _NLMSG_ERROR:
-        (code,) = struct.unpack_from("=i", answer, _HEADER_BYTES)
-        if -code == errno.ENOENT:
-            return None
-        raise OSError(-code, f"sock_diag: {os.strerror(-code)}")
-    (inode,) = struct.unpack_from("=I", answer, _HEADER_BYTES + _INODE_AT)
-    return int(inode)
+    def _processes(self) -> Iterator[tuple[int, str]]:
+        """Yield the known processes first: a short connection may end while the new ones are listed."""
+        known = self._known
+        yield from known.items()
+        self._known = self._members()
+        yield from self._known.items() - known.items()
 
 
-def _others(groups: Mapping[int, str]) -> Iterator[tuple[int, int]]:
-    """(process, its group) of all other processes in these groups."""
-    for process in Path("/proc").glob("[0-9]*"):
-        pid = int(process.name)
-        if pid not in groups:
-            with contextlib.suppress(ProcessLookupError):
-                group = os.getpgid(pid)
-                if group in groups:
-                    yield pid, group
-
-
-def _holds(pid: int, link: str) -> bool:
-    with contextlib.suppress(OSError):  # the process has ended
-        for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-            with contextlib.suppress(OSError):  # it was closed
-                if str(descriptor.readlink()) == link:
-                    return True
-    return False
+def _files(pid: int) -> Iterator[str]:
+    """Yield the open files of a process. Avoids pathlib, which takes several times as long."""
+    try:
+        descriptors = os.listdir(f"/proc/{pid}/fd")  # noqa: PTH208
+    except OSError:  # the process has ended
+        return
+    for descriptor in reversed(descriptors):
+        try:
+            yield os.readlink(f"/proc/{pid}/fd/{descriptor}")  # noqa: PTH115
+        except OSError:  # it was closed
+            continue

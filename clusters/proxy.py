@@ -24,6 +24,8 @@ KEEPALIVE_LIMIT_S = 0.5
 # How often to check whether the sender of a recovering flow has sent more.
 _LOOK_AGAIN_S = 0.005
 SOCKET_BUFFER_BYTES = 256 * 1024
+# linux/in.h: `connect` chooses the port, not `bind`, which would soon run out of ports.
+_IP_BIND_ADDRESS_NO_PORT = 24
 
 
 class Connection:
@@ -41,8 +43,12 @@ class Connection:
         on_close: Callable[[Connection], None],
         *,
         stall_limit_s: float = KEEPALIVE_LIMIT_S,
+        source_host: str | None = None,
+        counted: bool = True,
     ) -> None:
-        """stall_limit_s: a connection that nothing has passed for longer is reset."""
+        """stall_limit_s: a connection that nothing has passed for longer is reset.
+        source_host: the address from which the destination sees it come. counted: as of Flow."""
+        self._source_host = source_host
         self._stall_limit_s = stall_limit_s
         self._loop = asyncio.get_running_loop()
         self._client = client
@@ -55,14 +61,16 @@ class Connection:
         self._closed = False
         self._timers: list[asyncio.TimerHandle] = []
         self._dialling: asyncio.Task[None] | None = None
-        self._forward = Flow(there, client, client=True, on_end=lambda end: self._ended(self._forward, end))
+        self._forward = Flow(
+            there, client, client=True, on_end=lambda end: self._ended(self._forward, end), counted=counted
+        )
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
         self._passed_on: list[Flow] = []
         if self._silenced():
             self._forward.kept_out = True
             for link in (there, back):
-                link.held_connections += link.cut is not None
+                link.held_connections += counted and link.cut is not None
         else:
             self._dial()
 
@@ -80,6 +88,9 @@ class Connection:
         server = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
         prepare(server)
         try:
+            if self._source_host:
+                server.setsockopt(socket.IPPROTO_IP, _IP_BIND_ADDRESS_NO_PORT, 1)
+                server.bind((self._source_host, 0))
             await self._loop.sock_connect(server, self._destination)
         except OSError:  # nothing listens there: a real machine would have refused the connection
             server.close()
@@ -90,7 +101,13 @@ class Connection:
             raise
         self._dialling = None
         self._server = server
-        backward = Flow(self._back, server, client=False, on_end=lambda end: self._ended(backward, end))
+        backward = Flow(
+            self._back,
+            server,
+            client=False,
+            on_end=lambda end: self._ended(backward, end),
+            counted=self._forward.counted,
+        )
         self._backward = backward
         self._forward.connect(server, backward, self._opened_s + self._round_trip_s + self._there.delay_s)
         backward.connect(

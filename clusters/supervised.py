@@ -91,6 +91,10 @@ class Supervised(HasDisks):
     async def still_harmed(self) -> list[str]:
         return list((await self._ask("still_harmed"))["said"]) + await self.harmed_disks()
 
+    async def bypasses(self) -> list[str]:
+        """Return a sentence, with the remedy, for each way around the links that nodes were seen to have."""
+        return list((await self._ask("bypasses"))["said"])
+
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
         return await self._ask("cut", links=list(links), kind=kind)
 
@@ -107,8 +111,10 @@ class Supervised(HasDisks):
         before = await self._ask("round_trips", links=list(links))
         await self._ask("delay", links=list(links), extra_s=extra_ms / 1e3, jitter_s=jitter_ms / 1e3)
         after = await self._ask("round_trips", links=list(links))
-        trips = zip(links, before["ms"], after["ms"], strict=True)
-        return {f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now} for (a, b), then, now in trips}
+        facts = await self._ask("delayed", links=list(links))
+        for (a, b), then, now in zip(links, before["ms"], after["ms"], strict=True):
+            facts[f"{a}->{b}"] |= {"rtt_before_ms": then, "rtt_ms": now}
+        return facts
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:
         return await self.delay(links, 0.0, 0.0)

@@ -25,9 +25,10 @@ from typing import Any
 
 from crosswind.clusters import pipe, scratch
 from crosswind.clusters.addresses import Pair, lease, remove_store_sockets
-from crosswind.clusters.doors import Book, Doors, texts
+from crosswind.clusters.doors import Doors, texts
 from crosswind.clusters.doors import lease as lease_doors
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.harmless import Harmless
 from crosswind.clusters.host import check_limits
 from crosswind.clusters.leftovers import remove_after_kill
 from crosswind.clusters.links import CutKind
@@ -75,31 +76,50 @@ class Supervisor:
         }
 
     async def open_doors(
-        self, nodes: list[str], ports: dict[str, int], delay_s: float, stall_limit_s: float, seed: int
+        self,
+        nodes: list[str],
+        ports: dict[str, Any],
+        delay_s: float,
+        stall_limit_s: float,
+        seed: int,
+        harmless: Sequence[str] = (),
     ) -> dict[str, Any]:
         """Leases addresses for nodes that are known to everybody by one address each (doors.py), with links
         between every two of them.
 
+        ports:    {name: number} for all nodes, or {node: {name: number}}
+        harmless: sockets that nodes may use around the links (harmless.py)
         Result: {"real" and "public": {node: {port's name: "ip:port"}}}.
         """
+        by_node = any(isinstance(of, dict) for of in ports.values())
+        of_nodes = {node: ports.get(node, {}) if by_node else ports for node in nodes}
+        allowed = Harmless(harmless, of_nodes)
 
-        def make(real: Book, public: Book) -> Doors:
+        def make(block: int) -> Doors:
             return Doors(
-                real,
-                public,
-                self._groups,
+                block,
+                of_nodes,
+                self._members,
+                allowed,
                 delay_s=delay_s,
                 stall_limit_s=stall_limit_s,
                 seed=seed,
             )
 
-        self._lock_fd, doors = lease_doors(nodes, ports, make)
+        self._lock_fd, doors = lease_doors(make)
         self._processes = Processes(lambda facts: self._tell({"exit": facts}), [self._lock_fd])
         self._network = doors
         return {"real": texts(doors.real), "public": texts(doors.public)}
 
-    def _groups(self) -> dict[int, str]:
-        return self.processes.groups()
+    def _members(self) -> dict[int, str]:
+        return {pid: name for name in self.processes.groups().values() for pid in self.processes.pids(name)}
+
+    async def bypasses(self) -> dict[str, Any]:
+        """Result: {"said": [a sentence for each way around the links that was seen]}."""
+        return {"said": self.network.bypasses()}
+
+    async def delayed(self, links: list[list[str]]) -> dict[str, Any]:
+        return await self.network.delayed(_pairs(links))
 
     async def round_trips(self, links: list[list[str]]) -> dict[str, Any]:
         """Result: {"ms": [a round trip for each link, or None]}."""

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Literal, Protocol
 
 from crosswind.nemesis.bursts import Length, bursts, steps
-from crosswind.nemesis.evidence import conclude, count, never_injected, shown
+from crosswind.nemesis.evidence import conclude, count, doubted, never_injected, shown
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTellElections, Choices, Evidence, Link, Range, Setting, Step
 from crosswind.nemesis.targets import links_of
@@ -121,6 +121,8 @@ async def _lift(cluster: CanChurn, churn: _Churn, term: int) -> None:
     facts = await cluster.mend(links)
     cut = next(cut for cut in churn.cut_off if cut["term"] == term)
     cut["held_bytes"] = sum(count(facts, link, "held_bytes") for link in links)
+    if doubts := doubted(facts, links):
+        cut["doubts"] = doubts
     cut["shown"] = shown(facts, links)
 
 
@@ -132,5 +134,6 @@ def _evidence(churn: _Churn) -> Evidence:
     said = ", ".join(f"{cut['node']} in term {cut['term']}" for cut in cut_off)
     proven = held_bytes or any(cut["shown"] for cut in cut_off)
     complaints = [] if proven else ["no byte from any new leader was held back"]
+    complaints += sorted({doubt for cut in cut_off for doubt in cut.get("doubts", ())})
     proof = f"{len(cut_off)} leaders isolated after their election, {held_bytes} bytes held back: {said}"
     return conclude(nodes, {"cut_off": [dict(cut) for cut in cut_off]}, complaints, proof)

@@ -57,13 +57,25 @@ def shown(facts: Facts, links: Sequence[Link]) -> bool:
     return all("proof" in facts.get(name(link), {}) for link in links)
 
 
+def doubted(facts: Facts, links: Sequence[Link]) -> list[str]:
+    """Return the cluster's reasons why a fault on these links may have missed the nodes' traffic."""
+    return sorted({doubt for link in links if (doubt := _fact(facts, name(link), "doubt"))})
+
+
+def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
+    """Complain if the cluster counts the system's own delayed bytes, and there were none."""
+    idle = all(_fact(facts, name(link), "delayed_bytes") == 0 for link in links)
+    return (["no byte of the system was delayed on any link"] if idle else []) + doubted(facts, links)
+
+
 def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
     """Complain about cut links that held back no byte. A link that may be quiet is excused, unless all
     links are silent."""
     silent = [link for link in links if count(facts, link, "held_bytes") == 0 and not shown(facts, [link])]
     if len(silent) == len(links):
-        return ["no byte was held back on any link"]
-    return [f"no byte was held back on {name(link)}" for link in silent if link not in may_be_quiet]
+        return ["no byte was held back on any link", *doubted(facts, links)]
+    complaints = [f"no byte was held back on {name(link)}" for link in silent if link not in may_be_quiet]
+    return complaints + doubted(facts, links)
 
 
 def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:

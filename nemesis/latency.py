@@ -10,10 +10,12 @@ from typing import Literal
 from crosswind.nemesis.bursts import PICK, bursts, choose, draw_pick, steps
 from crosswind.nemesis.evidence import (
     conclude,
+    count,
     ended,
     never_injected,
     no_target,
     not_delayed,
+    not_slowed,
     shortened,
     still_delayed,
 )
@@ -74,7 +76,8 @@ class Latency:
         evidence = conclude(nodes, {"delayed": facts}, complaints, proof, note)
         blind = all(link in unmeasurable for link in links)
         force.injected[step.number] = _Delay(links, evidence, proof, blind)
-        return evidence
+        # The system may yet send something, so the heal decides about its bytes anew.
+        return conclude(nodes, evidence.facts, complaints + not_slowed(facts, links), proof, note)
 
     async def heal(self, cluster: CanDelay, step: Step) -> Evidence:
         injected = in_force(cluster).injected
@@ -88,7 +91,9 @@ class Latency:
             begun = replace(begun, took_effect=True, summary=delay.proof)
         before = begun.facts.get("delayed", {})
         complaints = still_delayed(before, facts, delay.links, step.options["extra_ms"])
-        return ended(begun, {"undelayed": facts}, complaints, "the delay ended")
+        delayed_bytes = sum(count(facts, link, "delayed_bytes") for link in delay.links)
+        how = "the delay ended" + (f" after {delayed_bytes} bytes of the system" if delayed_bytes else "")
+        return ended(begun, {"undelayed": facts}, complaints + not_slowed(facts, delay.links), how)
 
 
 def _options(rng: Random) -> dict[str, float]:

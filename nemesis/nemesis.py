@@ -91,7 +91,8 @@ class CanCut(Cluster, Protocol):
         """Cut each directed link; return when it has held traffic back, or after 2 s.
         Facts since the cut, for each link and its reverse:
         {"a->b": {"held_bytes": int, "passed_bytes": int, "passed_messages": int, "quiet_ms": int}};
-        quiet_ms: time since the last message passed or, if none did, since the cut began."""
+        quiet_ms: time since the last message passed or, if none did, since the cut began.
+        With "doubt": str if these counts prove nothing, as when nodes talk around the links."""
 
     async def mend(self, links: Sequence[Link]) -> Facts:
         """Mend the links. The same facts, counted from the cut to now."""
@@ -130,7 +131,9 @@ class CanLosePower(CanKill, Protocol):
 class CanDelay(Cluster, Protocol):
     async def delay(self, links: Sequence[Link], extra_ms: float, jitter_ms: float) -> Facts:
         """Delay each directed link. Facts: {"a->b": {"rtt_before_ms": float, "rtt_ms": float}}: round trips
-        from a to b and back, measured through the links; None without an answer."""
+        from a to b and back, measured through the links; None without an answer.
+        For systems that may not use the links also "delayed_bytes", their own since the delay began,
+        and "doubt" as of CanCut.cut."""
 
     async def undelay(self, links: Sequence[Link]) -> Facts:
         """End the delay. The same facts: rtt_before_ms with the delay, rtt_ms without."""

@@ -13,7 +13,7 @@ from random import Random
 from typing import Any, Literal, Protocol
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.evidence import conclude, count, name, never_injected, no_target
+from crosswind.nemesis.evidence import conclude, count, doubted, name, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import (
     CanCut,
@@ -143,6 +143,7 @@ def _evidence(step: Step, held: _Held) -> Evidence:
     complaints = (
         [] if held_bytes else [f"no acknowledgement was held back on {', '.join(map(name, held.to))}"]
     )
+    complaints += doubted(links, held.to)
     won = held.facts.get("elected")
     if won is None and step.target == "isolated":
         complaints.append(f"no new leader replaced {held.node}")

@@ -1,0 +1,47 @@
+"""The sockets that a system declares harmless: nodes may use them around the links."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from fnmatch import fnmatchcase
+
+from crosswind.clusters.errors import ClusterError
+
+FORMS = '"tcp:PORT", "udp:PORT", "udp" or "unix:GLOB"'
+
+
+class Harmless:
+    """The entries of a class' `harmless`. Raises ClusterError for a malformed one.
+
+    ports: {node: {port's name: number}}
+    """
+
+    def __init__(self, entries: Sequence[str], ports: Mapping[str, Mapping[str, int]]) -> None:
+        if not isinstance(entries, list | tuple):
+            raise ClusterError(f'harmless is {entries!r}; expected a tuple, such as harmless = ("udp",)')
+        names = sorted({name for of in ports.values() for name in of})
+        for entry in entries:
+            if entry not in names and not _well_formed(entry):
+                raise ClusterError(
+                    f"harmless has {entry!r}; expected a port's name ({', '.join(names)}), {FORMS}"
+                )
+        self._entries, self._ports = set(entries), ports
+
+    def names(self, node: str, port: int) -> list[str]:
+        """Return the names that a node has for a port."""
+        return [name for name, number in self._ports[node].items() if number == port]
+
+    def tcp(self, node: str, port: int) -> bool:
+        return not self._entries.isdisjoint([f"tcp:{port}", *self.names(node, port)])
+
+    def udp(self, node: str, port: int) -> bool:
+        return not self._entries.isdisjoint(["udp", f"udp:{port}", *self.names(node, port)])
+
+    def unix(self, name: str) -> bool:
+        return any(fnmatchcase(f"unix:{name}", entry) for entry in self._entries)
+
+
+def _well_formed(entry: object) -> bool:
+    form = isinstance(entry, str) and re.fullmatch(r"udp|unix:.+|(?:tcp|udp):([1-9][0-9]{0,4})", entry)
+    return int(form[1] or 0) < 2**16 if form else False
