@@ -22,6 +22,7 @@ BEGINNINGS: dict[str, tuple[str, type, str]] = {
     "stack": ("push", list, "a list"),
     "counter": ("add", int, "a whole number"),
     "counter-bounds": ("add", int, "a whole number"),
+    "counter-final": ("add", int, "a whole number"),
     "mutex": ("acquire", bool, "true or false"),
 }
 

@@ -99,19 +99,21 @@ def judge(
     *,
     budget_s: float = 30.0,
     memory_bytes: int = 2_000_000_000,
+    delivery: str | None = None,
     **options: Any,
 ) -> Verdict:
     """Judge a history as `model`: a name in JUDGES, or a Model of your own.
 
     budget_s, memory_bytes: the CPU time and memory that a search may take; then the verdict is unknown and
         says how far it got. Reading the file and compiling code cost no budget
+    delivery: what a system states of its queue. "at-least-once" sets at_least_once and clears auto_ack
 
     Options, which a judge takes or refuses; None or False is as good as none:
     initial:           the object's first state, where it is not the model's; of many objects, a dict with
                        that of each key
     keyed:             whether values are [key, …] of independent objects; None: as the history looks
     consistency:       what transactions must satisfy (checkers.transactions.MODELS); None: strict-serializable
-    at_least_once:     whether a queue may deliver an element more than once
+    at_least_once:     whether a queue may deliver an element more than once; without auto_ack, none may be missing
     auto_ack:          whether a dequeue that crashed may have taken an element for good
     linearizable:      whether every read of a set must show what had been added before it began
     negative_balances: whether a bank's account may go below zero
@@ -121,6 +123,10 @@ def judge(
     where it does not take an option, or where the history is none of its kind.
     """
     judged = judge_of(model)
+    if delivery == "at-least-once":
+        options |= {"at_least_once": True, "auto_ack": False}
+    elif delivery is not None:
+        raise HistoryError(f'no delivery {delivery!r}; expected "at-least-once", or none')
     if refusal := refused_options(judged, options):
         raise HistoryError(refusal)
     given = {name: value for name, value in options.items() if _is_given(name, value)}

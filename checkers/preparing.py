@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from crosswind.checkers.classics.calls import identity
-from crosswind.checkers.history import NEMESIS, Call, History, HistoryError, Op
+from crosswind.checkers.classics.final_reads import marked
+from crosswind.checkers.history import NEMESIS, Call, History, HistoryError, Op, in_order
 from crosswind.checkers.words import listed
 
 _WITH_ANSWER = frozenset({"contains", "fetch-add"})
@@ -154,10 +155,13 @@ def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
             done = call.completion.value
             of_key = is_pair(done) and done[0] == value[0]
             ops.append(replace(call.completion, value=done[1] if of_key else done))
-    return {
-        name: (
-            key,
-            replace(history, ops=sorted(ops, key=lambda op: (op.time_ns, op.type != "invoke", op.index))),
-        )
-        for name, (key, ops) in objects.items()
-    }
+    final = marked(history)
+
+    def of_object(ops: list[Op]) -> History:
+        facts = history.facts
+        if final:
+            own = [op.index for op in ops if op.index in final]
+            facts = facts | {"final_reads": facts["final_reads"] | {"ops": own}}
+        return replace(history, ops=in_order(ops), facts=facts)
+
+    return {name: (key, of_object(ops)) for name, (key, ops) in objects.items()}

@@ -103,6 +103,7 @@ def conclude(
     unknown: Sequence[str] = (),
     vacuous: Sequence[str] = (),
     evidence: dict[str, Any] | None = None,
+    warnings: Sequence[str] = (),
 ) -> Verdict:
     """Return a verdict: no if there are anomalies, else unknown or vacuous if there are reasons for it, else
     yes with the summary."""
@@ -111,10 +112,14 @@ def conclude(
         evidence["anomalies"] = dict(sorted(Counter(anomaly.kind for anomaly in anomalies).items()))
         more = f" ({len(anomalies) - 1} more)" if len(anomalies) > 1 else ""
         first = f"{anomalies[0].kind}: {anomalies[0].message}{more}"
-        return Verdict(checker, Validity.NO, first, tuple(anomalies[:ANOMALIES_NAMED]), evidence)
+        return Verdict(
+            checker, Validity.NO, first, tuple(anomalies[:ANOMALIES_NAMED]), evidence, warnings=(*warnings,)
+        )
     for validity, reasons in ((Validity.UNKNOWN, unknown), (Validity.VACUOUS, vacuous)):
         if reasons:
             evidence["reasons"] = list(reasons)
             more = f" (and {len(reasons) - 2} more)" if len(reasons) > 2 else ""
-            return Verdict(checker, validity, "; ".join(reasons[:2]) + more, evidence=evidence)
-    return Verdict(checker, Validity.YES, summary, evidence=evidence)
+            return Verdict(
+                checker, validity, "; ".join(reasons[:2]) + more, evidence=evidence, warnings=(*warnings,)
+            )
+    return Verdict(checker, Validity.YES, summary, evidence=evidence, warnings=(*warnings,))

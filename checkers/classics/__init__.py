@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from crosswind.checkers.classics.bank import bank
 from crosswind.checkers.classics.counter_bounds import counter_bounds
+from crosswind.checkers.classics.counter_final import counter_final
 from crosswind.checkers.classics.log import log
 from crosswind.checkers.classics.long_fork import long_fork
 from crosswind.checkers.classics.set_final import set_final
@@ -48,7 +49,7 @@ CLASSICS: dict[str, Classic] = {
     for classic in (
         Classic(
             "set-final",
-            "adds, then a final read that shows all of them",
+            "adds, then final reads that show all of them",
             set_final,
             _names("add broadcast remove"),
             _names("read"),
@@ -66,6 +67,14 @@ CLASSICS: dict[str, Classic] = {
             "counter-bounds",
             "reads between the sum that is certain and that is possible",
             counter_bounds,
+            _names("add"),
+            _names("increment decrement read"),
+            ("initial", "keyed"),
+        ),
+        Classic(
+            "counter-final",
+            "additions, then final reads that count all of them",
+            counter_final,
             _names("add"),
             _names("increment decrement read"),
             ("initial", "keyed"),

@@ -44,7 +44,7 @@ def counter_bounds(history: History) -> Verdict:
     )
 
 
-def _added(op: Op) -> int:
+def amount_of(op: Op) -> int:
     """Return by how much an operation changes the counter. An increment or a decrement without a number is one."""
     by = 1 if op.value is None and op.f != "add" else whole_number(op)
     return -by if op.f == "decrement" else by
@@ -88,7 +88,7 @@ def _bounded_reads(history: History, calls: list[Call]) -> list[_Read]:
             continue
         if call.type == "fail":
             continue
-        amount = _added(call.invoke)
+        amount = amount_of(call.invoke)
         if op is call.invoke:
             possible_up += max(0, amount)
             possible_down += min(0, amount)

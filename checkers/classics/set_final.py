@@ -1,22 +1,18 @@
-"""Sets: the final read shows every acknowledged element, and no element that was not added.
+"""Sets: every final read shows every acknowledged element, and no element that was not added.
 
 After Jepsen's set checker, with two differences: an element whose add completed only after the final read had
-started may be missing, and an element whose every add failed must not be there.
+started may be missing, and an element whose every add failed must not be there. If a history marks no final
+reads, the read that ended last is the only one.
 """
 
 from __future__ import annotations
 
-from crosswind.checkers.classics.calls import (
-    acknowledged,
-    elements,
-    identity,
-    is_recorded,
-    named,
-    place,
-    precedes,
-)
-from crosswind.checkers.classics.sets import REMOVES, added, removed, unexpected
-from crosswind.checkers.history import History, order
+from collections.abc import Hashable, Iterator
+
+from crosswind.checkers.classics.calls import elements, identity, named, place, precedes
+from crosswind.checkers.classics.final_reads import marked, named_with_node, unanswered
+from crosswind.checkers.classics.sets import REMOVES, Added, added, answered_reads, removed, unexpected
+from crosswind.checkers.history import History, Op, order
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
 
@@ -24,44 +20,70 @@ NAME = "set-final"
 
 
 def set_final(history: History) -> Verdict:
-    """Judge by the final read: the acknowledged read that ended last. Raises HistoryError for a read of no
-    list."""
+    """Judge the final reads. Raises HistoryError for a read of no list."""
     calls = list(history.calls())
     gone = removed(calls)
     asked = added(calls, gone)
-    reads = [(read, done) for read, done in acknowledged(calls, "read") if is_recorded(history, done)]
+    reads, marks = answered_reads(history), marked(history)
     evidence = {
         "attempted": sum(element.invoke is not None for element in asked.values()),
         "acknowledged": sum(element.acknowledged is not None for element in asked.values()),
     }
     if not reads:
         return conclude(NAME, "", vacuous=["the set was never read"], evidence=evidence)
-    read, done = max(reads, key=lambda pair: order(pair[1]))
-    shown = {name: value for value in elements(done) if (name := identity(value)) not in gone}
-    due = {
-        key: element
-        for key, element in asked.items()
-        if element.acknowledged is not None and precedes(element.acknowledged, read)
-    }
-    lost = [
-        Anomaly(
-            "lost-element",
-            f"element {element.value!r} was acknowledged{place(element.acknowledged)} before the final"
-            f" {named(read)} (process {read.process}) started, but this read does not show it",
-            (element.invoke.index, read.index),
-            time_ns=element.invoke.time_ns,
-        )
-        for key, element in due.items()
-        if key not in shown and element.invoke is not None and element.acknowledged is not None
-    ]
-    strange = [unexpected(value, asked.get(key), read, done) for key, value in shown.items()]
-    anomalies = [*lost, *(anomaly for anomaly in strange if anomaly is not None)]
+    last = max(reads, key=lambda pair: order(pair[1]))
+    final = [pair for pair in reads if pair[0].index in marks] if marks else [last]
+    if not final:
+        return conclude(NAME, "", unknown=["no final read was answered"], evidence=evidence)
+    # The first anomaly of each element.
+    anomalies: dict[Hashable, Anomaly] = {}
+    shown: set[Hashable] = set()
+    for read, done in final:
+        for key, lost in _lost(asked, read, done):
+            anomalies.setdefault(key, lost)
+        for value in elements(done):
+            if (key := identity(value)) not in gone:
+                shown.add(key)
+                if strange := unexpected(value, asked.get(key), read, done):
+                    anomalies.setdefault(key, strange)
+    warnings = list(unanswered(history))
+    if not marks and not anomalies:
+        beside = (read for read, done in reads if precedes(last[0], done) and any(_lost(asked, read, done)))
+        if other := next(beside, None):
+            warnings.append(
+                f"{named(other)} overlaps the final read and lacks acknowledged elements;"
+                " if it is a final read too, mark both with :final? true"
+            )
+    latest = final[-1][0]
+    due = sum(e.acknowledged is not None and precedes(e.acknowledged, latest) for e in asked.values())
     recovered = sum(key in shown for key, e in asked.items() if e.invoke and not e.acknowledged)
+    subject = f"{len(final)} final reads show" if final[1:] else f"the final {named(latest)} shows"
     return conclude(
         NAME,
-        f"the final {named(read)} shows {count(len(due), 'element')}, all that had been acknowledged",
-        anomalies=anomalies,
+        f"{subject} {count(due, 'element')}, all that had been acknowledged",
+        anomalies=list(anomalies.values()),
         unknown=[REMOVES] if gone else [],
         vacuous=[] if due else ["no add was acknowledged before the final read, so none could be lost"],
-        evidence=evidence | {"judged": len(due), "shown": len(shown), "recovered": recovered},
+        evidence=evidence | {"judged": due, "shown": len(shown), "recovered": recovered},
+        warnings=warnings,
     )
+
+
+def _lost(asked: dict[Hashable, Added], read: Op, done: Op) -> Iterator[tuple[Hashable, Anomaly]]:
+    """Yield the elements that were acknowledged before a read started, and that it lacks."""
+    shown = set(map(identity, elements(done)))
+    for key, element in asked.items():
+        if (
+            key not in shown
+            and element.invoke
+            and element.acknowledged
+            and precedes(element.acknowledged, read)
+        ):
+            message = (
+                f"element {element.value!r} was acknowledged{place(element.acknowledged)} before the final"
+                f" {named_with_node(read, done)} started, but this read does not show it"
+            )
+            yield (
+                key,
+                Anomaly("lost-element", message, (element.invoke.index, read.index), time_ns=read.time_ns),
+            )

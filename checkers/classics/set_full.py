@@ -4,8 +4,7 @@ After Jepsen's set-full. An element is known once its add has completed, or the 
 An element is
 
   stable      if from some read on every read shows it
-  lost        if the last read to start, after the element was known, does not show it, and every read that shows it
-              had completed by then
+  lost        if the last read to start, or any final read, started after the element was known and lacks it
   never-read  otherwise: it was never known, or no read started since
 
 A stable element is stale if a read that started after it was known did not show it yet. That is wrong only of
@@ -15,22 +14,16 @@ duplicate), and an element that no operation added (unexpected).
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from crosswind.checkers.classics.calls import (
-    acknowledged,
-    elements,
-    identity,
-    is_recorded,
-    named,
-    place,
-    precedes,
-)
+from crosswind.checkers.classics.calls import elements, identity, named, place, precedes
+from crosswind.checkers.classics.final_reads import marked, named_with_node, unanswered
 from crosswind.checkers.classics.latency import quantile
-from crosswind.checkers.classics.sets import REMOVES, Added, added, removed, unexpected
+from crosswind.checkers.classics.sets import REMOVES, Added, added, answered_reads, removed, unexpected
 from crosswind.checkers.history import History, Op, order
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count
@@ -48,16 +41,24 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
     asked = added(calls, gone)
     reads = [
         _Read(read, done, {name: value for value in elements(done) if (name := identity(value)) not in gone})
-        for read, done in acknowledged(calls, "read")
-        if is_recorded(history, done)
+        for read, done in answered_reads(history)
     ]
+    marks = marked(history)
+    final = [read for read in reads if read.invoke.index in marks]
     first_shown: dict[Hashable, _Read] = {}
     for read in sorted(reads, key=lambda read: order(read.done)):
         for key in read.shown:
             first_shown.setdefault(key, read)
-    lives = _lives(asked, reads, first_shown)
+    lives = _lives(asked, reads, final, first_shown)
     kinds = Counter(life.outcome for life in lives)
     stale = [life for life in lives if life.outcome == "stable" and life.missed is not None]
+    unread = [life for life in lives if life.outcome == "never-read" and life.element.acknowledged]
+    warnings = list(unanswered(history))
+    if unread and reads:
+        warnings.append(
+            f"no read started after {count(len(unread), 'element')} had been acknowledged, such as"
+            f" {unread[0].element.value!r}, so a loss would not show; end with a read at every node"
+        )
     anomalies = [
         *(_lost(life) for life in lives if life.outcome == "lost"),
         *_duplicates(reads),
@@ -71,9 +72,11 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
         anomalies=anomalies,
         unknown=[REMOVES] if gone else [],
         vacuous=[] if looked else ["no read started after an element was known, so none could be missing"],
+        warnings=warnings,
         evidence={
             "linearizable": linearizable,
             "reads": len(reads),
+            "final_reads": len(final),
             "attempted": len(lives),
             "stable": kinds["stable"],
             "lost": kinds["lost"],
@@ -98,38 +101,50 @@ class _Read:
 @dataclass(frozen=True, slots=True)
 class _Life:
     """known: the completion that first proved it there
-    shown:  the last read to complete of those that show it
-    missed: the last read to start after it was known, of those that do not show it
+    shown:  the last read to start of those that show it
+    missed: a read that started after it was known and lacks it. Of a stable element the last one; of a lost
+            element the first one after `shown`, or else a final read
     latency_ns: from known to the last read that did not show it; of a lost element, to the last that did
     """
 
     element: Added
     outcome: str
     known: Op | None
-    shown: Op | None
-    missed: Op | None
+    shown: _Read | None
+    missed: _Read | None
     latency_ns: int = 0
 
 
 def _lives(
-    asked: dict[Hashable, Added], reads: Sequence[_Read], first_shown: dict[Hashable, _Read]
+    asked: dict[Hashable, Added],
+    reads: Sequence[_Read],
+    final: Sequence[_Read],
+    first_shown: dict[Hashable, _Read],
 ) -> list[_Life]:
+    """Follow each element over the reads, which are in order of invocation."""
     shown: dict[Hashable, _Read] = {}
-    for read in sorted(reads, key=lambda read: order(read.done), reverse=True):
-        for key in read.shown:
-            shown.setdefault(key, read)
-    absent: dict[Hashable, Op] = {}
+    for read in reads:
+        shown.update(dict.fromkeys(read.shown, read))
+    absent, finally_absent = _last_without(asked, reads), _last_without(asked, final)
+    lives = []
+    for key, element in asked.items():
+        if element.invoke is not None:
+            known = _known(element, first_shown.get(key))
+            lives.append(
+                _life(element, known, reads, shown.get(key), absent.get(key), finally_absent.get(key))
+            )
+    return lives
+
+
+def _last_without(asked: dict[Hashable, Added], reads: Sequence[_Read]) -> dict[Hashable, _Read]:
+    """Return the last read that lacks each element."""
+    absent: dict[Hashable, _Read] = {}
     never_absent = set(asked)
     # Backwards from the last read, so that each element is looked for only until it is first missing.
-    for read in sorted(reads, key=lambda read: order(read.invoke), reverse=True):
-        gone = never_absent.difference(read.shown)
-        never_absent -= gone
-        absent.update(dict.fromkeys(gone, read.invoke))
-    return [
-        _life(element, _known(element, first_shown.get(key)), shown.get(key), absent.get(key))
-        for key, element in asked.items()
-        if element.invoke is not None
-    ]
+    for read in reversed(reads):
+        absent.update(dict.fromkeys(never_absent.difference(read.shown), read))
+        never_absent = never_absent.intersection(read.shown)
+    return absent
 
 
 def _known(element: Added, first: _Read | None) -> Op | None:
@@ -137,42 +152,61 @@ def _known(element: Added, first: _Read | None) -> Op | None:
     return min(proofs, key=order, default=None)
 
 
-def _life(element: Added, known: Op | None, last: _Read | None, absent: Op | None) -> _Life:
-    assert element.invoke is not None  # it may have been added
-    shown = last.invoke if last is not None else None
-    if absent is not None and precedes(absent, element.invoke):
-        absent = None
-    missed = absent if known is not None and absent is not None and precedes(known, absent) else None
-    if last is not None and (absent is None or precedes(absent, last.done)):
-        outcome, until = "stable", missed
-    elif missed is not None:
+def _life(
+    element: Added,
+    known: Op | None,
+    reads: Sequence[_Read],
+    shown: _Read | None,
+    absent: _Read | None,
+    finally_absent: _Read | None,
+) -> _Life:
+    """Decide an element's outcome from the last read with it, and the last read and final read without it."""
+    if known is None:
+        return _Life(element, "never-read", None, None, None)
+    missed = absent if absent is not None and precedes(known, absent.invoke) else None
+    if missed is not None and missed is reads[-1]:
+        since = max(order(known), order(shown.invoke if shown else known))
+        missed = reads[bisect_right(reads, since, key=lambda read: order(read.invoke))]
         outcome, until = "lost", shown
+    elif finally_absent is not None and precedes(known, finally_absent.invoke):
+        outcome, until, missed = "lost", finally_absent, finally_absent
+    elif shown is not None and shown is reads[-1]:
+        outcome, until = "stable", missed
     else:
-        return _Life(element, "never-read", known, shown, missed)
-    latency_ns = 0 if until is None or known is None else max(0, until.time_ns - known.time_ns)
+        outcome, until = "never-read", None
+    latency_ns = 0 if until is None else max(0, until.invoke.time_ns - known.time_ns)
     return _Life(element, outcome, known, shown, missed, latency_ns)
 
 
 def _lost(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None and life.known is not None and life.missed is not None
-    last = f"; {named(life.shown)} was the last to show it" if life.shown is not None else ""
-    message = f"{_known_before(life)}, but neither this read nor any later one shows it{last}"
-    ops = (life.element.invoke.index, *([life.shown.index] if life.shown else []), life.missed.index)
-    return Anomaly("lost-element", message, ops, time_ns=life.missed.time_ns)
+    assert life.element.invoke is not None and life.missed is not None
+    shown, missed = life.shown, life.missed.invoke
+    if shown is not None and precedes(missed, shown.invoke):
+        but = f"this final read does not show it, although {_name(shown)} does"
+    else:
+        last = f"; {_name(shown)} was the last to show it" if shown is not None else ""
+        but = f"neither this read nor any later one shows it{last}"
+    ops = (life.element.invoke.index, *([shown.invoke.index] if shown else []), missed.index)
+    return Anomaly("lost-element", f"{_known_before(life)}, but {but}", ops, time_ns=missed.time_ns)
 
 
 def _stale(life: _Life) -> Anomaly:
-    assert life.element.invoke is not None and life.known is not None and life.missed is not None
+    assert life.element.invoke is not None and life.missed is not None
     message = f"{_known_before(life)}, but this read does not show it, as a linearizable set must"
-    ops = (life.element.invoke.index, life.missed.index)
-    return Anomaly("stale-read", message, ops, time_ns=life.missed.time_ns)
+    missed = life.missed.invoke
+    return Anomaly("stale-read", message, (life.element.invoke.index, missed.index), time_ns=missed.time_ns)
 
 
 def _known_before(life: _Life) -> str:
     assert life.element.invoke is not None and life.known is not None and life.missed is not None
     how = "had been read" if life.known.f == "read" else "was acknowledged"
     element = f"element {life.element.value!r} of {named(life.element.invoke)}"
-    return f"{element} {how}{place(life.known)} before {named(life.missed)} started"
+    return f"{element} {how}{place(life.known)} before {_name(life.missed)} started"
+
+
+def _name(read: _Read) -> str:
+    has_node = read.done.node or read.invoke.node
+    return named_with_node(read.invoke, read.done) if has_node else named(read.invoke)
 
 
 def _duplicates(reads: Sequence[_Read]) -> list[Anomaly]:

@@ -6,8 +6,9 @@ from collections.abc import Container, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from crosswind.checkers.classics.calls import failure, identity, named, precedes
-from crosswind.checkers.history import Call, Op
+from crosswind.checkers.classics.calls import acknowledged, failure, identity, is_recorded, named, precedes
+from crosswind.checkers.classics.final_reads import marked
+from crosswind.checkers.history import Call, History, Op
 from crosswind.checkers.verdict import Anomaly
 
 # A broadcast of Maelstrom and of Gossip Glomers is an add.
@@ -27,6 +28,13 @@ class Added:
     invoke: Op | None = None
     acknowledged: Op | None = None
     refused: Op | None = None
+
+
+def answered_reads(history: History) -> list[tuple[Op, Op]]:
+    """Return invocation and completion of the reads with a known answer. A final read of nil found nothing."""
+    final = marked(history)
+    reads = acknowledged(history.calls(), "read")
+    return [(read, done) for read, done in reads if read.index in final or is_recorded(history, done)]
 
 
 def removed(calls: Iterable[Call]) -> frozenset[Hashable]:

@@ -4,16 +4,23 @@ After Jepsen's total-queue: elements are counted, their order does not matter, a
 each element of the list that it returned. Three things differ. An element that comes out more often than it
 went in is wrong, unless the queue promises at-least-once delivery only. An element cannot come out before it
 went in. And an element is lost only if the queue was found empty after it went in: by a drain, or by a dequeue
-that returned nil or failed because there was nothing. A dequeue that crashed may have taken an element: for good
-if the queue forgets what it has sent (auto-ack), else only until it is delivered again. So if no more elements are
-missing than dequeues crashed, the verdict is unknown, and a yes with a warning where auto_ack says so.
+that returned nil or failed because there was nothing.
+
+A queue that delivers at least once sends again what a crashed dequeue took, so no loss is excused. In other queues
+each dequeue that crashed before the queue was last found empty may have taken one element. If that explains all that
+is missing, the verdict is unknown, or a yes with a warning where auto_ack says that the queue forgets what it has sent.
+
+A drain that crashed with a list took these elements, and counts as one crashed dequeue. One without a list may have
+received any number of elements, which leaves a loss unknown.
 """
 
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import Any
 
 from crosswind.checkers.classics.calls import (
@@ -32,23 +39,32 @@ from crosswind.checkers.words import count, listed
 NAME = "total-queue"
 # Errors of a dequeue that found the queue empty; in some histories it has none.
 _EMPTY = re.compile(r"empty|exhausted|nothing|not.found|no.(?:more|element|item|job|message)", re.IGNORECASE)
+_STATE_DELIVERY = (
+    'if the queue delivers such elements again, they are lost: state delivery = "at-least-once" in the'
+    " system's class, or judge with --at-least-once alone"
+)
 
 
 def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool = False) -> Verdict:
-    """at_least_once: whether an element may be delivered more than once
+    """at_least_once: whether an element may be delivered more than once; without auto_ack, no loss is excused
     auto_ack: whether a dequeue that crashed may have taken an element for good
 
     An acknowledged dequeue of nil found the queue empty. Raises HistoryError for a drain of no list."""
     calls = list(history.calls())
     found = _elements(calls)
-    emptied = max(_emptied(calls), key=order, default=None)
+    empties = _Empties(calls)
+    emptied = empties.last
     due = {key: element.due(emptied) for key, element in found.items()}
     lost = {key: due[key] - len(found[key].taken) for key in found if due[key] > len(found[key].taken)}
     unread = sum(
         max(0, len(element.acknowledged) - max(due[key], len(element.taken)))
         for key, element in found.items()
     )
-    taking, draining = _crashed(calls, "dequeue"), _crashed(calls, "drain")
+    crashed = [call for call in calls if call.invoke.f in ("dequeue", "drain") and call.type == "info"]
+    in_time = [call for call in crashed if empties.end is not None and precedes(call.invoke, empties.end)]
+    draining = sum(call.invoke.f == "drain" and not _is_partial_drain(call) for call in in_time)
+    takers = [] if at_least_once and not auto_ack else [call.invoke for call in in_time]
+    taking = len(takers)
     explained = draining > 0 or sum(lost.values()) <= taking
     anomalies = [
         *([] if explained else [_lost(found[key], times, taking, emptied) for key, times in lost.items()]),
@@ -59,21 +75,24 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
     unknown: list[str] = []
     warnings: list[str] = []
     if lost and explained:
-        (warnings if auto_ack and not draining else unknown).append(
-            f"{count(sum(lost.values()), 'acknowledged element')} never came out, and may be lost, or taken by"
-            f" {count(taking + draining, 'dequeue')} that crashed"
-            + (
-                ""
-                if auto_ack or draining
-                else "; if the queue forgets what it has sent, judge with --auto-ack"
+        missing = f"{count(sum(lost.values()), 'acknowledged element')} never came out, and may be lost, or taken by"
+        excuse = f"{missing} {count(taking, 'dequeue')} that crashed"
+        if draining:
+            unknown.append(f"{missing} {count(draining, 'drain')} that crashed without a list of elements")
+        elif doubt := _missing_too_early(found, lost, takers, empties):
+            unknown.append(f"{excuse}; but {doubt}; {_STATE_DELIVERY}")
+        elif auto_ack:
+            warnings.append(f"{excuse}; {_STATE_DELIVERY}")
+        else:
+            unknown.append(
+                f"{excuse}; if the queue forgets what it has sent, judge with --auto-ack, else with --at-least-once"
             )
-        )
     if unread and (taken or emptied is not None):
         unknown.append(
             f"{count(unread, 'acknowledged element')} did not come out, and no later dequeue found the queue"
             " empty; end with a drain"
         )
-    verdict = conclude(
+    return conclude(
         NAME,
         f"{count(enqueued, 'acknowledged element')} came out"
         + (f", but for {sum(lost.values())} that dequeues which crashed may have taken" if lost else "")
@@ -87,10 +106,10 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
             "dequeued": taken,
             "lost": sum(lost.values()),
             "recovered": sum(element.recovered for element in found.values()),
-            "crashed_dequeues": taking + draining,
+            "crashed_dequeues": len(crashed),
         },
+        warnings=warnings,
     )
-    return replace(verdict, warnings=tuple(warnings))
 
 
 @dataclass(slots=True)
@@ -136,12 +155,17 @@ def _taken(calls: Sequence[Call]) -> Iterator[tuple[Op, Op, Any]]:
     for invoke, done in acknowledged(calls, "dequeue"):
         if done.value is not None:
             yield invoke, done, done.value
-    for invoke, done in acknowledged(calls, "drain"):
-        for value in elements(done):
-            yield invoke, done, value
+    for call in calls:
+        if call.invoke.f == "drain" and call.completion and (call.type == "ok" or _is_partial_drain(call)):
+            for value in elements(call.completion):
+                yield call.invoke, call.completion, value
 
 
-def _emptied(calls: Sequence[Call]) -> Iterator[Op]:
+def _is_partial_drain(call: Call) -> bool:
+    return call.type == "info" and call.completion is not None and isinstance(call.completion.value, list)
+
+
+def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
     """Yield the dequeues and drains after which nothing was left."""
     for call in calls:
         f, done = call.invoke.f, call.completion
@@ -150,11 +174,45 @@ def _emptied(calls: Sequence[Call]) -> Iterator[Op]:
         empty = f == "drain" or done.value is None
         refused = done.error is None or _EMPTY.search(done.error)
         if (call.type == "ok" and empty) or (call.type == "fail" and refused):
-            yield call.invoke
+            yield call.invoke, done
 
 
-def _crashed(calls: Sequence[Call], f: str) -> int:
-    return sum(call.invoke.f == f and call.type == "info" for call in calls)
+class _Empties:
+    """The operations that found the queue empty. last: the last invocation; end: the last completion."""
+
+    def __init__(self, calls: Sequence[Call]) -> None:
+        pairs = list(_emptied(calls))
+        self.last = pairs[-1][0] if pairs else None
+        self.end = max((done for _, done in pairs), key=order, default=None)
+        self._starts = [order(invoke) for invoke, _ in pairs]
+        ends = (done for _, done in reversed(pairs))
+        self._first_ends = [*accumulate(ends, lambda one, other: min(one, other, key=order))][::-1]
+
+    def after(self, op: Op) -> Op | None:
+        """Return the first completion of those that started after `op`."""
+        at = bisect_right(self._starts, order(op))
+        return self._first_ends[at] if at < len(self._starts) else None
+
+
+def _missing_too_early(
+    found: dict[Hashable, _Element], lost: dict[Hashable, int], takers: Sequence[Op], empties: _Empties
+) -> str | None:
+    """Return which element was missing before a crashed dequeue could take it. That is no proof of a loss, since
+    elements may be late; and it means nothing in a queue whose other elements were late."""
+    gone: list[tuple[Op, Any]] = []
+    for key, element in found.items():
+        empty = empties.after(max(element.acknowledged, key=order)) if element.acknowledged else None
+        if empty is None:
+            continue
+        if element.taken and precedes(empty, element.taken[0][0]):
+            return None
+        gone += [(empty, element.value)] * lost.get(key, 0)
+    for (empty, value), taker in zip(sorted(gone, key=lambda one: order(one[0])), takers, strict=False):
+        if precedes(empty, taker):
+            return (
+                f"the queue was found empty (#{empty.index}) before one of them could take element {value!r}"
+            )
+    return None
 
 
 def _lost(element: _Element, times: int, crashed: int, emptied: Op | None) -> Anomaly:

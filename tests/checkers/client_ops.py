@@ -45,3 +45,9 @@ def happened(*all_did: Did, **facts: Any) -> History:
 
 def kinds(verdict: Verdict) -> list[str]:
     return [anomaly.kind for anomaly in verdict.anomalies]
+
+
+def with_final_reads(how_many: int, *all_did: Did, **facts: Any) -> History:
+    """Return a history whose last reads are marked as final."""
+    reads = [call.invoke.index for call in happened(*all_did).calls() if call.invoke.f == "read"]
+    return happened(*all_did, final_reads={"ops": reads[-how_many:]}, **facts)

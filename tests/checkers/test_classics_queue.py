@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -10,6 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crosswind.checkers.classics.total_queue import total_queue
+from crosswind.checkers.history import HistoryError
+from crosswind.checkers.judging import judge
 from tests.checkers.build import Did
 from tests.checkers.client_ops import (
     NO,
@@ -152,3 +155,44 @@ def test_total_queue_is_the_arithmetic_of_multisets(
         assert verdict.valid is UNKNOWN
     else:
         assert verdict.valid is (YES if sure or takes else VACUOUS)
+
+
+def test_at_least_once_delivery_allows_duplicates_and_excuses_no_loss() -> None:
+    begun = (put(1, 1), put(2, 1), crashed("dequeue", None, 2), take(1, 3))
+    lossy, whole = (happened(*begun, seen("drain", rest, 5)) for rest in ([], [1, 2]))
+    for options in ({"at_least_once": True}, {"delivery": "at-least-once", "auto_ack": True}):
+        assert kinds(judge(lossy, "total-queue", **options)) == ["lost-element"]
+        assert judge(whole, "total-queue", **options).valid is YES
+    excused = judge(lossy, "total-queue", auto_ack=True)
+    assert excused.valid is YES
+    assert 'delivery = "at-least-once"' in excused.warnings[0]
+    with pytest.raises(HistoryError, match="no delivery 'twice'"):
+        judge(whole, "total-queue", delivery="twice")
+
+
+@pytest.mark.parametrize(("crash_ms", "valid"), [(0, YES), (2, YES), (4, UNKNOWN), (9, NO)])
+def test_a_crashed_dequeue_excuses_only_what_it_can_have_taken(crash_ms: int, valid: Any) -> None:
+    history = happened(put(1, 1), take(None, 3), seen("drain", [], 7), crashed("dequeue", None, crash_ms))
+    assert total_queue(history, auto_ack=True).valid is valid
+
+
+def test_elements_may_be_late_until_the_last_drain() -> None:
+    late = (put(1, 1), put(2, 1), seen("drain", [], 3), seen("drain", [2], 7))
+    assert total_queue(happened(*late), auto_ack=True).valid is NO
+    assert total_queue(happened(*late, seen("drain", [1], 8))).valid is YES
+    assert total_queue(happened(*late, crashed("dequeue", None, 4)), auto_ack=True).valid is YES
+
+
+@pytest.mark.parametrize(
+    ("got", "auto_ack", "at_least_once"),
+    [([1, 2], YES, YES), ([1], YES, NO), ([], NO, NO), ([1, 2, 2], NO, YES), (None, UNKNOWN, UNKNOWN)],
+)
+def test_a_broken_drain_took_its_list_and_at_most_one_more(
+    got: Any, auto_ack: Any, at_least_once: Any
+) -> None:
+    history = happened(put(1, 1), put(2, 1), did("drain", None, 3, 4, type="info"), seen("drain", [], 5))
+    history = replace(
+        history, ops=[replace(op, value=got) if op.type == "info" else op for op in history.ops]
+    )
+    assert total_queue(history, auto_ack=True).valid is auto_ack
+    assert total_queue(history, at_least_once=True).valid is at_least_once

@@ -25,6 +25,7 @@ from tests.checkers.client_ops import (
     kinds,
     refused,
     seen,
+    with_final_reads,
 )
 
 # By a final read
@@ -219,7 +220,7 @@ def set_runs(draw: st.DrawFn) -> History:
 @given(set_runs())
 @pytest.mark.slow
 def test_set_full_is_its_definition(run: History) -> None:
-    """Element by element, over all reads, as Jepsen defines it; but a read shows an element until it ends."""
+    """Element by element, over all reads, as Jepsen defines it."""
     calls = list(run.calls())
     reads = [(c.invoke, c.completion) for c in calls if c.invoke.f == "read" and c.completion]
     lost, stale, known_ever = set(), set(), False
@@ -227,12 +228,8 @@ def test_set_full_is_its_definition(run: History) -> None:
         (one,) = [c for c in calls if c.invoke.f == "add" and c.invoke.value == element]
         ends = [one.completion.index] if one.completion else []
         ends += [done.index for _, done in reads if element in done.value]
-        present = [done.index for _, done in reads if element in done.value]
-        absent = [
-            invoke.index
-            for invoke, done in reads
-            if element not in done.value and invoke.index > one.invoke.index
-        ]
+        present = [invoke.index for invoke, done in reads if element in done.value]
+        absent = [invoke.index for invoke, done in reads if element not in done.value]
         missed = [index for index in absent if ends and index > min(ends)]
         if missed and max(missed) > max(present, default=-1):
             lost.add(element)
@@ -253,8 +250,23 @@ def test_set_full_is_its_definition(run: History) -> None:
     assert (set_full(run, linearizable=True).valid is NO) == bool(lost or stale or strange)
 
 
-def test_an_element_is_not_lost_while_a_read_that_shows_it_goes_on() -> None:
+def test_only_a_read_that_starts_later_makes_up_for_a_miss() -> None:
     within = (add(1, 1), seen("read", [1], 2, 9), seen("read", [], 3, 4))
-    assert set_full(happened(*within)).valid is YES
-    assert kinds(set_full(happened(*within), linearizable=True)) == ["stale-read"]
-    assert kinds(set_full(happened(*within, seen("read", [], 10)))) == ["lost-element"]
+    assert kinds(set_full(happened(*within))) == ["lost-element"]
+    assert set_full(happened(*within, seen("read", [1], 10))).valid is YES
+
+
+def test_a_loss_is_dated_by_the_first_read_that_lacks_the_element_for_good() -> None:
+    history = happened(add(1, 1), *(seen("read", got, at) for at, got in enumerate([[], [1], [], []], 2)))
+    (lost,) = set_full(history).anomalies
+    assert (lost.ops, lost.time_ns) == ((0, 4, 6), history.ops[6].time_ns)
+
+
+@pytest.mark.parametrize("judge", [set_final, set_full])
+@pytest.mark.parametrize("lasting", [0.5, 9])
+@pytest.mark.parametrize("behind", [0, 1, 2, None])
+def test_every_final_read_must_show_all(judge: Any, lasting: float, behind: int | None) -> None:
+    final = [seen("read", [] if n == behind else [1], 5 + n, 5 + n + lasting, node=f"n{n}") for n in range(3)]
+    verdict = judge(with_final_reads(3, add(1, 1), seen("read", [], 2), *final))
+    assert kinds(verdict) == ([] if behind is None else ["lost-element"])
+    assert verdict.valid is YES if behind is None else f"at n{behind}) started" in verdict.summary
