@@ -63,8 +63,12 @@ class ContainerLinks:
         return await self._measured(links, self.delays.undelay(links))
 
     async def _measured(self, links: Sequence[Pair], change: Awaitable[None]) -> Facts:
-        """Measure round trips before and after a change."""
+        """Measure round trips before and after a change, and count the delayed bytes."""
         before = await self.delays.round_trips_ms(links)
         await change
         trips = zip(links, before, await self.delays.round_trips_ms(links), strict=True)
-        return {f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now} for (a, b), then, now in trips}
+        delayed = await self.delays.delayed_bytes(links)
+        return {
+            f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now, "delayed_bytes": delayed[a, b]}
+            for (a, b), then, now in trips
+        }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 import shlex
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -27,6 +28,9 @@ class Delays:
         self._delayed: dict[Pair, str] = {}  # {link: "extra_ms:jitter_ms"}
         # {node's process id: (the delayer's arguments, its process id)}
         self._running: dict[int, tuple[list[str], str]] = {}
+        # {delayer's process id: {address: (link, the bytes counted so far)}}
+        self._counted: dict[str, dict[str, tuple[Pair, int]]] = {}
+        self._delayed_bytes: Counter[Pair] = Counter()  # since the link's delay began
         self._lock = asyncio.Lock()
 
     async def move(self, places: Mapping[str, Place]) -> None:
@@ -41,6 +45,8 @@ class Delays:
                 both = self._places[a].addresses.keys() & self._places[b].addresses.keys()
                 if any(ipv6 for _, ipv6 in both):
                     raise ClusterError(f"{a} and {b} reach each other by IPv6, and only IPv4 can be delayed")
+        for link in links:
+            self._delayed_bytes[link] = 0
         self._delayed |= dict.fromkeys(links, f"{extra_ms}:{jitter_ms}")
         await self._apply()
 
@@ -48,6 +54,11 @@ class Delays:
         for link in links:
             self._delayed.pop(link, None)
         await self._apply()
+
+    async def delayed_bytes(self, links: Sequence[Pair]) -> dict[Pair, int]:
+        """Return how much of the system's data the last delay of each link has delayed."""
+        await self._apply()
+        return {link: self._delayed_bytes[link] for link in links}
 
     def still_delayed(self) -> list[str]:
         return [f"{a}->{b} is still harmed: delayed" for a, b in self._delayed]
@@ -77,20 +88,21 @@ class Delays:
 
     async def _replace_all(self) -> None:
         async with self._lock:
+            await self._count()
             now = {}
             for node, place in self._places.items():
-                arguments = [
-                    f"{address}={how}"
-                    for (a, b), how in sorted(self._delayed.items())
-                    if a == node
-                    for address in self._addresses(a, b)
-                ]
+                links = {
+                    to: (a, b) for a, b in sorted(self._delayed) if a == node for to in self._addresses(a, b)
+                }
+                arguments = [f"{address}={self._delayed[link]}" for address, link in links.items()]
                 if arguments and self._running.get(place.pid, ([], ""))[0] == arguments:
                     now[place.pid] = self._running[place.pid]
                 elif arguments and (process := await self._start(node, arguments)):
                     now[place.pid] = arguments, process
+                    self._counted[process] = {address: (link, 0) for address, link in links.items()}
             before, after = ({process for _, process in of.values()} for of in (self._running, now))
             self._running = now
+            self._counted = {process: self._counted[process] for process in after}
             # Such an id could be another process' by now.
             ends = [
                 f"grep -qs TUNSETIFF /proc/{process}/cmdline && kill -9 {process}"
@@ -98,6 +110,16 @@ class Delays:
             ]
             if ends:
                 await self._side.run("\n".join(ends))
+
+    async def _count(self) -> None:
+        """Add up what the delayers have delayed since the last call."""
+        for process, counted in self._counted.items():
+            output = f"/proc/{process}/fd/1"
+            said = await self._side.run(f"readlink {output} | grep -q memfd:delayed && cat {output}")
+            for address, total in re.findall(r"^([\d.]+) +(\d+)$", said, re.MULTILINE):
+                link, before = counted[address]
+                self._delayed_bytes[link] += int(total) - before
+                counted[address] = link, int(total)
 
     async def _start(self, node: str, arguments: Sequence[str]) -> str | None:
         """Start a delayer; return its process id when it delays packets, or None if the node has ended."""

@@ -9,7 +9,15 @@ from random import Random
 from typing import Any, Literal, Protocol
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target, not_gone, not_replaced
+from crosswind.nemesis.evidence import (
+    conclude,
+    doubted,
+    ended,
+    never_injected,
+    no_target,
+    not_gone,
+    not_replaced,
+)
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import (
     CanCut,
@@ -79,13 +87,13 @@ class BareMajority:
         )
         killed = await cluster.kill(victims, lose_unsynced=False)
         force.mend(links)
-        await cluster.mend(links)
+        mended = await cluster.mend(links)
         new = won[0] if won is not None else None
         up = _bare_majority(victims, len(everyone) // 2 + 1, (old, new), step.options["pick"])
         started = await cluster.start_nodes(up)
         force.hear(up, "down")
         left = tuple(node for node in victims if node not in up)
-        complaints = not_gone(killed, victims) + not_replaced(killed, started, up)
+        complaints = not_gone(killed, victims) + not_replaced(killed, started, up) + doubted(mended, links)
         if victims != everyone:
             complaints.append("not all nodes were up to be killed")
         if won is None:

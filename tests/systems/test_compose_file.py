@@ -60,7 +60,9 @@ def test_a_cut_closes_every_way_wherever_the_nodes_are(tmp_path: Path) -> None:
             assert await open_ways(cluster, "a", "b") == []
             await cluster.mend([("a", "b")])
             assert len(await open_ways(cluster, "a", "b")) == len(ways)
-            assert (await cluster.delay([("a", "c")], 100, 0))["a->c"]["rtt_ms"] >= 100
+            delayed = (await cluster.delay([("a", "c")], 100, 0))["a->c"]
+            assert delayed["rtt_ms"] >= 100
+            assert delayed["delayed_bytes"] == 0, "these nodes do not talk, and pings do not count"
             assert (await cluster.undelay([("a", "c")]))["a->c"]["rtt_ms"] < 100
         finally:
             await cluster.stop()
