@@ -7,7 +7,8 @@ from random import Random
 from typing import Any
 
 from crosswind.system.interface import Fail
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.answers import many
+from crosswind.workloads.workload import Value, Workload
 
 LIVE_LISTS = 4
 # A list is retired after so many appends: reads answer with all of it.
@@ -24,6 +25,7 @@ class Lists(Workload):
     proves = "each list is linearizable"
     checkers: tuple[str, ...] = ("committed-log", "at-most-once", "linearizability")
     methods = frozenset({"append", "read_list"})
+    answers = ("read_list",)
     write = "append"
     operations = ("append", "read")
 
@@ -57,7 +59,7 @@ class Lists(Workload):
                     self._appends[key] -= 1
                 raise
             return value
-        return [key, [number(element) for element in await client.read_list(key) or ()]]
+        return [key, many("read_list", await client.read_list(key))]
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("read", [key, None]) for key in self._written]

@@ -7,12 +7,14 @@ from random import Random
 from typing import Any
 
 from crosswind.system.interface import Fail
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.answers import number, one, wrong_shape
+from crosswind.workloads.workload import Value, Workload
 
 # The system's `prepare` creates them, each with the same balance of at least MOST.
 ACCOUNTS = range(5)
 MOST = 5
 READS = 0.4
+TOO_SMALL = "the balance is too small"
 
 
 class Banks(Workload):
@@ -23,6 +25,8 @@ class Banks(Workload):
     finds = "transfers that happen by halves, and reads in the middle of one"
     proves = "every read shows the same sum"
     methods = frozenset({"transfer", "balances"})
+    answers = ("balances",)
+    declines = (TOO_SMALL,)
     write = "transfer"
     operations = ("read", "transfer")
     model = "bank"
@@ -38,9 +42,13 @@ class Banks(Workload):
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "read":
             balances = await client.balances()
-            return {str(number(account)): number(balance) for account, balance in dict(balances).items()}
+            try:
+                pairs = dict(balances).items()
+            except (TypeError, ValueError):
+                raise wrong_shape("balances", balances, "{account: balance}") from None
+            return {str(number(account)): one("balances", balance) for account, balance in pairs}
         if await client.transfer(value["from"], value["to"], value["amount"]) is False:
-            raise Fail("the balance is too small")
+            raise Fail(TOO_SMALL)
         return value
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:

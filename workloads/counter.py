@@ -6,7 +6,8 @@ from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
 
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.answers import one
+from crosswind.workloads.workload import Value, Workload
 
 READS = 0.5
 MOST = 5
@@ -20,6 +21,7 @@ class Counters(Workload):
     finds = "increments that are lost or count twice"
     proves = "each read shows a total that was possible at the time"
     methods = frozenset({"increment", "total"})
+    answers = ("total",)
     write = "add"
     operations = ("add", "read")
     model = "counter-bounds"
@@ -33,7 +35,7 @@ class Counters(Workload):
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "read":
-            return number(await client.total())
+            return one("total", await client.total())
         await client.increment(value)
         return value
 

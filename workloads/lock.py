@@ -16,6 +16,7 @@ from crosswind.workloads.workload import Value, Workload
 # end by themselves are free by then, and their holders do not know.
 STILL_S = 4.0
 STILL_EVERY = 20
+TAKEN = "another client holds the lock"
 
 
 class Locks(Workload):
@@ -26,6 +27,7 @@ class Locks(Workload):
     finds = "two holders at once, also when a lock ends while its holder stands still"
     proves = "there were never two holders"
     methods = frozenset({"acquire", "release"})
+    declines = (TAKEN,)
     write = "acquire"
     operations = ("acquire",)
     model = "reentrant-mutex"  # knows who holds the lock; no client acquires it twice
@@ -49,7 +51,7 @@ class Locks(Workload):
             self._holders.discard(client)
             await client.release()
         elif await client.acquire() is False:
-            raise Fail("another client holds the lock")
+            raise Fail(TAKEN)
         else:
             self._holders.add(client)
         return None

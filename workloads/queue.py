@@ -8,9 +8,12 @@ from types import MappingProxyType
 from typing import Any
 
 from crosswind.system.interface import Fail
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.answers import one
+from crosswind.workloads.workload import Unfinished, Value, Workload
 
 ENQUEUES = 0.5
+# A drain ends after so many deliveries for each element, since a broken queue may never become empty.
+MOST_DELIVERIES = 20
 
 
 class Queues(Workload):
@@ -21,6 +24,7 @@ class Queues(Workload):
     finds = "elements that are lost, or come out twice"
     proves = "what went in came out once, in any order"
     methods = frozenset({"enqueue", "dequeue"})
+    answers = ("dequeue",)
     write = "enqueue"
     operations = ("enqueue", "dequeue")
     model = "total-queue"
@@ -28,6 +32,8 @@ class Queues(Workload):
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self._elements = 0
+        self._put: set[Value] = set()
+        self._taken: set[Value] = set()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         if reads_only or rng.random() >= ENQUEUES:
@@ -38,18 +44,33 @@ class Queues(Workload):
     async def call(self, client: Any, f: str, value: Value) -> Value:
         if f == "enqueue":
             await client.enqueue(value)
+            self._put.add(value)
             return value
         if f == "dequeue":
-            return number(await client.dequeue())
+            return await self._take(client)
         drained: list[Value] = []
+        broke_off: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
-            while (element := await client.dequeue()) is not None:
-                drained.append(number(element))
-        except Fail as refusal:
+            while (element := await self._take(client)) is not None:
+                drained.append(element)
+                if len(drained) > MOST_DELIVERIES * self._elements:
+                    break
+        except broke_off as error:
             if not drained:
                 raise
-            raise ConnectionError(f"after {len(drained)} elements: {refusal}") from None
+            raise Unfinished(f"after {len(drained)} elements: {error}", drained) from None
         return drained
+
+    async def _take(self, client: Any) -> Value:
+        element = one("dequeue", await client.dequeue())
+        self._taken.add(element)
+        return element
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [("drain", None)]
+
+    def probe(self) -> tuple[str, Value]:
+        return "dequeue", None
+
+    def is_complete(self, answer: Value) -> bool:
+        return self._put <= self._taken

@@ -8,8 +8,9 @@ from random import Random
 from typing import Any
 
 from crosswind.system.interface import Fail
+from crosswind.workloads.answers import one, wrong_shape
 from crosswind.workloads.drawn_registers import DrawnRegisters
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.workload import Value, Workload
 
 
 class Registers(Workload):
@@ -22,6 +23,7 @@ class Registers(Workload):
     checkers: tuple[str, ...] = ("committed-log", "at-most-once", "linearizability")
     methods = frozenset({"read", "write"})
     optional = frozenset({"cas"})
+    answers = ("read", "cas")
     write = "write"
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
@@ -48,14 +50,17 @@ class Registers(Workload):
     async def _call(self, client: Any, f: str, value: Value) -> Value:
         key, what = value
         if f == "read":
-            what = number(await client.read(key))
+            what = one("read", await client.read(key))
             self._note(client, key, what)
             return [key, what]
         if f == "write":
             await client.write(key, what)
             self._note(client, key, what)
             return value
-        if not await client.cas(key, *what):
+        replaced = await client.cas(key, *what)
+        if isinstance(replaced, (tuple, list)) and replaced and not replaced[0]:
+            raise wrong_shape("cas", replaced, "True or False; of a row, return row[0]")
+        if not replaced:
             raise Fail("not replaced")  # for whatever reason: it need not have held another value
         self._note(client, key, what[1])
         return value

@@ -6,7 +6,8 @@ from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
 
-from crosswind.workloads.workload import Value, Workload, number
+from crosswind.workloads.answers import many, plain, wrong_shape
+from crosswind.workloads.workload import Value, Workload
 
 LIVE_LISTS = 4
 # A list is retired after so many appends, since reads answer with all of it.
@@ -22,6 +23,7 @@ class Transactions(Workload):
     finds = "dirty reads, lost updates, write skew and the other anomalies, by name"
     proves = "the model that `--consistency` names; by default strict serializability"
     methods = frozenset({"txn"})
+    answers = ("txn",)
     write = "txn"
     operations = ("txn",)
     model = "list-append"
@@ -50,9 +52,16 @@ class Transactions(Workload):
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         done = await client.txn([list(micro) for micro in value])
+        try:
+            answered = [(what, plain(key), seen) for what, key, seen in done]
+        except (TypeError, ValueError):
+            answered = []
+        if [micro[:2] for micro in answered] != [tuple(micro[:2]) for micro in value]:
+            raise wrong_shape(
+                "txn", done, 'its operations, each ["r", key, None] with the list in place of None'
+            )
         return [
-            ["r", key, [number(element) for element in seen or ()]] if what == "r" else [what, key, seen]
-            for what, key, seen in done
+            [what, key, many("txn", seen) if what == "r" else plain(seen)] for what, key, seen in answered
         ]
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:

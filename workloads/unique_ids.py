@@ -6,6 +6,7 @@ from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
 
+from crosswind.workloads.answers import plain
 from crosswind.workloads.workload import Value, Workload
 
 
@@ -17,6 +18,7 @@ class UniqueIds(Workload):
     finds = "an id that is given out twice"
     proves = "all ids are different"
     methods = frozenset({"new_id"})
+    answers = ("new_id",)
     write = "generate"
     operations = ("generate",)
     model = "unique-ids"
@@ -27,7 +29,7 @@ class UniqueIds(Workload):
         return "generate", None
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        return await client.new_id()
+        return plain(await client.new_id())
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return []

@@ -8,8 +8,19 @@ from types import MappingProxyType
 from typing import Any, Protocol
 
 from crosswind.system.orchestrator.client import Service
+from crosswind.workloads.answers import number
+
+__all__ = ["Unfinished", "Value", "Workload", "number"]
 
 Value = Any
+
+
+class Unfinished(ConnectionError):
+    """An operation of several requests broke off. value: what it had received until then."""
+
+    def __init__(self, why: str, value: Value) -> None:
+        super().__init__(why)
+        self.value = value
 
 
 class Workload(Protocol):
@@ -18,6 +29,8 @@ class Workload(Protocol):
     use, finds, proves: what it is for, what it finds, and what a "yes" means: for docs/workloads.md
     methods:  what a system's client must offer; a system with such a client can be tested with this workload
     optional: methods that are used if they are there
+    answers:  the methods whose result counts
+    declines: errors of failed operations that are ordinary answers of a node that serves
     write:    the operation that changes something and is possible at any time
     model:    what its histories are judged as (checkers.judging.JUDGES)
     model_options: options of that judge
@@ -32,6 +45,8 @@ class Workload(Protocol):
     proves: str
     methods: frozenset[str]
     optional: frozenset[str] = frozenset()
+    answers: tuple[str, ...] = ()
+    declines: tuple[str, ...] = ()
     write: str
     model: str = ""
     model_options: Mapping[str, Any] = MappingProxyType({})
@@ -61,15 +76,10 @@ class Workload(Protocol):
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         """Reads of everything that was ever written to, for after the last heal."""
 
+    def probe(self) -> tuple[str, Value] | None:
+        """Return a read that shows whether a node serves, if there is one."""
+        return next(iter(self.final_reads()), None)
 
-def number(value: Any) -> Any:
-    """Return the whole number that a client read, which many systems return as text. Anything else was never
-    written and stays as it is, for the checkers to find."""
-    text = value.decode("utf-8", "replace") if isinstance(value, bytes) else value
-    if not isinstance(text, str):
-        return value
-    try:
-        read = int(text)
-    except ValueError:
-        return text
-    return read if str(read) == text else text
+    def is_complete(self, answer: Value) -> bool:
+        """Return False if a final read lacks elements that may still come, so that it is repeated."""
+        return True

@@ -1,0 +1,108 @@
+"""Converts what clients return into JSON values, and refuses answers of the wrong shape."""
+
+from __future__ import annotations
+
+import ast
+import dataclasses
+import inspect
+import math
+import textwrap
+from collections.abc import Collection, Iterable, Mapping, Set
+from decimal import Decimal
+from enum import Enum
+from numbers import Integral
+from reprlib import repr as brief
+from typing import Any
+
+_TEXT = (str, bytes, bytearray, memoryview)
+
+
+class ShapeError(Exception):
+    """A client's method returns something else than its workload expects. The message is one line."""
+
+
+def wrong_shape(method: str, answer: object, expected: str) -> ShapeError:
+    return ShapeError(f"Client.{method} returned {brief(answer)}; expected {expected}")
+
+
+def plain(value: Any) -> Any:
+    """Return a copy of the value that JSON can hold. Paths, UUIDs, dates and the like become text."""
+    if value is None or type(value) in (int, str, bool):
+        return value
+    if dataclasses.is_dataclass(value) and not isinstance(value, type):
+        value = dataclasses.asdict(value)
+    if isinstance(value, Mapping):
+        return {str(plain(key)): plain(item) for key, item in value.items()}
+    if isinstance(value, Set):
+        return sorted(map(plain, value), key=repr)
+    if isinstance(value, Iterable) and not isinstance(value, _TEXT):
+        return [plain(item) for item in value]
+    return _scalar(value)
+
+
+def _scalar(value: Any) -> Any:
+    if isinstance(value, Enum):
+        return plain(value.value)
+    if isinstance(value, (bytes, bytearray, memoryview)):
+        return bytes(value).decode("utf-8", "backslashreplace")
+    if isinstance(value, Integral):
+        return int(value)
+    if isinstance(value, (float, Decimal)) and math.isfinite(value):
+        return int(value) if value == int(value) else float(value)
+    return str(value)
+
+
+def number(value: Any) -> Any:
+    """Return the whole number that a client read, which many systems return as text. Anything else was never
+    written and stays as it is, for the checkers to find."""
+    text = plain(value)
+    if not isinstance(text, str):
+        return text
+    try:
+        read = int(text)
+    except ValueError:
+        return text
+    return read if str(read) == text else text
+
+
+def one(method: str, answer: Any) -> Any:
+    """Return the single value that a method answered. Raises ShapeError for a row or a driver's object."""
+    if not _is_single(answer):
+        raise wrong_shape(method, answer, "one value; of a row, return row[0]")
+    return number(answer)
+
+
+def many(method: str, answer: Any) -> list[Any]:
+    """Return the values that a method answered; None stands for none. Raises ShapeError, also for rows."""
+    if answer is None or (isinstance(answer, _TEXT) and not answer):
+        return []
+    if isinstance(answer, _TEXT) or not isinstance(answer, Iterable):
+        raise wrong_shape(method, answer, "a list of values")
+    values = list(answer)
+    if not all(map(_is_single, values)):
+        raise wrong_shape(method, values, "a list of values; of rows, return [row[0] for row in rows]")
+    return [number(value) for value in values]
+
+
+def _is_single(value: Any) -> bool:
+    if value is None or isinstance(value, (int, float, *_TEXT)):
+        return True
+    return not isinstance(value, Iterable) and any(
+        "__str__" in vars(kind) for kind in type(value).__mro__[:-1]
+    )
+
+
+def expect_returns(client: type[Any], methods: Collection[str]) -> None:
+    """Raise ShapeError if one of these methods lacks a `return`. Its None would look like lost data."""
+    for name in sorted(methods):
+        try:
+            function = ast.parse(textwrap.dedent(inspect.getsource(getattr(client, name).__code__))).body[0]
+        except (AttributeError, OSError, SyntaxError):  # it is optional, or has no source of its own
+            continue
+        answers = (ast.Return, ast.Yield, ast.YieldFrom)
+        if (
+            isinstance(function, (ast.FunctionDef, ast.AsyncFunctionDef))
+            and not isinstance(function.body[-1], ast.Raise)
+            and not any(isinstance(part, answers) and part.value for part in ast.walk(function))
+        ):
+            raise ShapeError(f"Client.{name} returns nothing; add a `return` with the system's answer")
