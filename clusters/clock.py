@@ -6,7 +6,9 @@ import asyncio
 import contextlib
 import signal
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor, wait
+from functools import partial
 from typing import Any
 
 from crosswind.clusters import scratch
@@ -22,30 +24,33 @@ class HostClock:
         return time.monotonic_ns()
 
     def run(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run the coroutine to its end. Ctrl-C cancels it, and raises KeyboardInterrupt when it has cleaned up;
-        a second one ends this process at once."""
-        asyncio.run(_interruptible(coroutine))
+        """Run the coroutine to its end, in a thread with a loop of its own.
 
+        So the caller may be an async test, and what a signal handler raises (Ctrl-C, pytest-timeout) never lands in
+        the middle of the coroutine. It is cancelled instead, and the exception follows when it has cleaned up. A
+        second Ctrl-C ends this process at once.
+        """
+        cancel: Future[Callable[[], object]] = Future()
 
-async def _interruptible(coroutine: Coroutine[Any, Any, None]) -> None:
-    loop, task, interrupted = asyncio.get_running_loop(), asyncio.current_task(), False
-    assert task is not None
+        async def cancellable() -> None:
+            task = asyncio.ensure_future(coroutine)
+            cancel.set_result(partial(task.get_loop().call_soon_threadsafe, task.cancel))
+            await task
 
-    def interrupt() -> None:
-        nonlocal interrupted
-        interrupted = True
-        loop.remove_signal_handler(signal.SIGINT)
-        signal.signal(signal.SIGINT, scratch.leave)
-        task.cancel()
-
-    with contextlib.suppress(ValueError, RuntimeError):  # only the main thread has signals
-        loop.add_signal_handler(signal.SIGINT, interrupt)
-    try:
-        await coroutine
-    except BaseException:
-        if interrupted:
-            raise KeyboardInterrupt from None
-        raise
+        with ThreadPoolExecutor(1, "crosswind-run") as thread:
+            done = thread.submit(asyncio.run, cancellable())
+            try:
+                while (
+                    not done.done()
+                ):  # a signal that reaches another thread is handled only when this one wakes
+                    wait([done], timeout=0.2)
+            except BaseException as error:
+                if isinstance(error, KeyboardInterrupt):
+                    signal.signal(signal.SIGINT, scratch.leave)
+                with contextlib.suppress(RuntimeError):  # it has just ended
+                    cancel.result()()
+                raise
+        done.result()
 
 
 class VirtualClock:

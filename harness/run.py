@@ -14,6 +14,7 @@ from typing import Any
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.clock import VirtualClock
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.registry import CLUSTERS
 from crosswind.clusters.scratch import leave, temporary
 from crosswind.harness import simulation
@@ -85,17 +86,19 @@ def _once(
     began_ns = time.monotonic_ns()
     try:
         run.execute()
-    except Exception as error:
-        crash = error
     except KeyboardInterrupt as error:
         crash = error
         signal.signal(signal.SIGINT, leave)  # whoever presses Ctrl-C again does not want to wait
+    except BaseException as error:  # pytest-timeout raises no Exception
+        crash = error
     run.save(crash)
     verdicts, counts = _judge(directory, _describe(crash))
     directory.mark_latest()
     write_index(runs)
-    if isinstance(crash, KeyboardInterrupt):
+    if crash is not None and not isinstance(crash, Exception):
         raise crash
+    if isinstance(crash, ClusterError) and any((directory.path / "nodes").glob("*/*.log")):
+        crash.add_note(f"the nodes' whole logs: {os.path.relpath(directory.path / 'nodes')}")
     if crash is not None and plan.subject is not None:
         raise _from_user_code(crash, plan.subject) from None
     return Result(
@@ -135,12 +138,6 @@ def _from_user_code(crash: BaseException, subject: Subject) -> BaseException:
     frame = crash.__traceback__
     while frame is not None and frame.tb_frame.f_code.co_filename not in files:
         frame = frame.tb_next
-    if frame is not None:
-        crash.add_note(
-            "This ended the run, since it looks like a bug in the description of the system. If it only means"
-            f" that an answer was lost, add {type(crash).__name__} to `uncertain`; if the operation certainly"
-            " did not happen, raise crosswind.Fail."
-        )
     return crash.with_traceback(frame)
 
 
@@ -186,11 +183,21 @@ class _Run:
     ) -> None:
         self.directory = directory
         self._clock = CLUSTERS[plan.cluster].clock()
-        self.trial = Trial(plan, self._clock, show, schedule)
+        self.trial = Trial(plan, self._clock, self._tick, schedule)
+        self._show = show
+        self._written = 0  # operations in the history's file
         self._tuning = tuning
         self._time_zero = {"monotonic_ns": self._clock.now_ns(), "wall_ns": time.time_ns()}
         self._host = host_facts()
         self.directory.write_run(self._meta("running"))
+
+    def _tick(self, progress: Progress) -> None:
+        """Show the progress, and write the history so far: this process may be ended without a chance to save."""
+        self._show(progress)
+        if not self._clock.virtual:
+            ops = self.trial.recorder.ops
+            self.directory.append_history(ops[self._written :])
+            self._written = len(ops)
 
     def execute(self) -> None:
         """Raises what ended the trial before its time."""

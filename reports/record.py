@@ -117,6 +117,17 @@ class RunDirectory:
         self.write("history.jsonl", lambda path: write_ops(path, ops))
         self.write("columns", lambda path: write_columns(path, ops))
 
+    def append_history(self, ops: Sequence[Op]) -> None:
+        """Add operations to history.jsonl while the run goes on."""
+        lines = "".join(
+            json.dumps({name: getattr(op, name) for name in Op.__match_args__}) + "\n" for op in ops
+        )
+        try:
+            with (self.path / "history.jsonl").open("ab") as file:
+                file.write(lines.encode())
+        except OSError as error:
+            raise RecordError(f"{self.path / 'history.jsonl'} cannot be written: {error.strerror}") from None
+
     def write_observations(self, observations: Iterable[dict[str, Any]]) -> None:
         """Write observations.jsonl."""
         self._write_lines("observations.jsonl", observations)
