@@ -2,7 +2,7 @@
 
 The verdict is vacuous if fewer than OK_OPERATIONS operations succeeded, if all operations of one kind failed,
 if a planned nemesis injected no fault, if no operation was in flight during its faults, or if there is no
-proof that a fault took effect.
+proof that a fault took effect, or the system's own traffic refutes it (refuted.py).
 
 The verdict is unknown if a fault was still active at the end, since other checkers assume a healthy system
 then, and if final reads were not answered, since they would show lost data.
@@ -15,6 +15,7 @@ from collections.abc import Iterator
 
 from crosswind.checkers.calm import still_harmed
 from crosswind.checkers.history import Call, FaultWindow, History
+from crosswind.checkers.refuted import refuted
 from crosswind.checkers.verdict import Verdict, conclude
 from crosswind.checkers.words import count, listed
 
@@ -43,7 +44,8 @@ def coverage(history: History) -> Verdict:
         + still_harmed(history)
         + list(_unread(history)),
         vacuous=[
-            *_too_few(invoked, ok),
+            *refuted(history),
+            *_too_few(invoked, ok, history.facts.get("roll_call", {}).get("ok", 0)),
             *_no_effect(history, faults),
             *_apart(calls, faults),
         ],
@@ -56,14 +58,16 @@ def coverage(history: History) -> Verdict:
 
 
 def _unread(history: History) -> Iterator[str]:
+    if unsettled := history.facts.get("unsettled"):
+        yield unsettled
     reads = history.facts.get("final_reads")
     if reads and reads["answered"] < reads["wanted"]:
         yield f"only {reads['answered']} of {reads['wanted']} final reads were answered"
 
 
-def _too_few(invoked: Counter[str], ok: Counter[str]) -> Iterator[str]:
-    if ok.total() < OK_OPERATIONS:
-        yield f"only {count(ok.total(), 'operation')} succeeded; expected at least {OK_OPERATIONS}"
+def _too_few(invoked: Counter[str], ok: Counter[str], of_roll_call: int) -> Iterator[str]:
+    if (succeeded := ok.total() - of_roll_call) < OK_OPERATIONS:
+        yield f"only {count(succeeded, 'operation')} succeeded; expected at least {OK_OPERATIONS}"
     for f in sorted(invoked):
         if not ok[f]:
             yield f"none of {invoked[f]} {f} operations succeeded"

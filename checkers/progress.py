@@ -27,13 +27,9 @@ def progress(history: History) -> Verdict:
     faults = [fault for fault in history.faults() if fault.took_effect]
     changes = _leaderships(history)[1:]
     served_ns = [call.completion.time_ns for call in history.calls() if call.completion and call.type == "ok"]
-    led = (
-        ""
-        if history.facts.get("failover_s") is None
-        else f"; the leader changed {count(len(changes), 'time')}"
-    )
+    led = f"; the leader changed {count(len(changes), 'time')}" if has_leaders(history) else ""
     during = f" during and after {count(len(faults), 'fault')}" if faults else ""
-    anomalies, unknown = _no_recovery(history)
+    anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
     return conclude(
         NAME,
         f"clients were served{during}{led}",
@@ -49,6 +45,48 @@ def progress(history: History) -> Verdict:
             "host_too_slow": only_too_slow(unknown),
         },
     )
+
+
+def has_leaders(history: History) -> bool:
+    """Return whether the system has leaders. Older runs say so only by their failover_s."""
+    return bool(history.facts.get("has_leaders", history.facts.get("failover_s", 0) is not None))
+
+
+def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
+    """Return (anomalies, reasons for not knowing) for the nodes that did not serve again at the end."""
+    call, phases, faults = history.facts["roll_call"], history.facts["phases"], list(history.faults())
+    damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
+    # A node that was started again but never became ready is stuck. No fault is in force there.
+    started = ("kill", "stop", "power-off") if history.facts.get("cluster") != "running" else ()
+    in_force = still_harmed(history) or any(
+        fault.healed_ns is None and not (fault.nemesis in started and "is not ready" in fault.summary)
+        for fault in faults
+    )
+    limit_ns = int(call["catch_up_s"] * NS_PER_S)
+    until_ns = phases["recovered"] + limit_ns
+    anomalies, unknown = [], []
+    for node, last in sorted(call["stuck"].items()):
+        if node in damaged:
+            continue
+        said = (
+            f"{node} answered before the faults, but did not serve again within {call['catch_up_s']:g} s"
+            f" (catch_up_s) after them; last: {last['why']}"
+        )
+        if in_force:
+            unknown.append(f"{said}; but a fault was still in force")
+        elif last["may_follow"]:
+            unknown.append(f"{said}; followers had refused in other words")
+        elif lag_within(history.lag, phases["recovered"], until_ns) > limit_ns / 2:
+            unknown.append(f"{TOO_SLOW}: {said}")
+        else:
+            ops = () if last["op"] is None else (last["op"],)
+            anomalies.append(Anomaly("node-stuck", said, ops, time_ns=until_ns))
+    return anomalies, unknown
+
+
+def _damages(fault: FaultWindow) -> bool:
+    """Return whether a node may refuse to serve for good after this fault."""
+    return fault.took_effect and fault.nemesis in ("bit-rot", "disk") and fault.target != "slow"
 
 
 def _leaderships(history: History) -> list[tuple[int, str]]:
@@ -79,7 +117,7 @@ def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
 
 def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     failover_s = history.facts.get("failover_s")
-    if failover_s is None:
+    if failover_s is None or not has_leaders(history):
         return
     leaderships = _leaderships(history)
     if not leaderships:

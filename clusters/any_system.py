@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters import host, launch
-from crosswind.clusters.described import ASK_TIMEOUT_S, MISTAKES, Described, Facts
+from crosswind.clusters.described import MISTAKES, Described, Facts
 from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.supervised import Supervised
@@ -28,6 +28,7 @@ STALL_LIMIT_S = 20.0
 EMPTY = "find . -mindepth 1 -maxdepth 1 ! -name 'std*.log' -exec rm -rf {} + && sync ."
 # How a process may end that was asked to: by itself, or by the signal.
 GRACEFUL = (0, -15, 143)
+BIND_HINT = "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost"
 
 
 class SystemCluster(Described, Supervised):
@@ -108,6 +109,7 @@ class SystemCluster(Described, Supervised):
 
     async def _open(self) -> None:
         await self._supervise()
+        harmless = getattr(self._system, "harmless", ())
         book = await self._ask(
             "open_doors",
             nodes=list(self.nodes),
@@ -115,6 +117,7 @@ class SystemCluster(Described, Supervised):
             delay_s=DELAY_S,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
+            harmless=[harmless] if isinstance(harmless, str) else list(harmless),
         )
         for name in self.nodes:
             real, public = (
@@ -127,6 +130,12 @@ class SystemCluster(Described, Supervised):
         if self._disks:
             await self._disks.mount({name: node.directory for name, node in self._places.items()})
         await self._ask("measure", path=str(self._data_dir / host.LAG))
+
+    def _as_peers(self) -> list[Node]:
+        return list(self._places.values())
+
+    async def traffic(self) -> Facts:
+        return await super().traffic() | {"bypasses": await self.bypasses()}
 
     def _may_end(self, node: str) -> bool:
         return node in self._removed or super()._may_end(node)
@@ -211,7 +220,7 @@ class SystemCluster(Described, Supervised):
         """Return the members that each node lists, of those that answer."""
 
         async def ask(name: str) -> list[str]:
-            async with asyncio.timeout(ASK_TIMEOUT_S):
+            async with asyncio.timeout(self._ask_timeout_s):
                 return sorted(await self._calls.call(self._system.members, self._direct[name]))
 
         answers = await asyncio.gather(*map(ask, self.nodes), return_exceptions=True)
@@ -231,11 +240,11 @@ class SystemCluster(Described, Supervised):
             self._empty.remove(name)
             node.directory.mkdir(parents=True, exist_ok=True)
             for file, content in how.files.items():
-                (node.directory / file).write_text(content)
+                (node.directory / file).write_text(str(content))
         command = [str(word) for word in how.command]
         if self._disks:
             command = await self._disks.command(name, command)
-        facts = await self._spawn(name, command, dict(how.env))
+        facts = await self._spawn(name, command, {key: str(value) for key, value in how.env.items()})
         if facts["pid"] != facts["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
         return facts
@@ -247,9 +256,9 @@ class SystemCluster(Described, Supervised):
             self._expect_no_failure()
             for facts in self.exits[ended:]:
                 if facts["node"] == name:
-                    raise ClusterError(
-                        f"{name} ended with code {facts['code']} while starting{self._log(name)}"
-                    )
+                    log = self._log(name)
+                    hint = BIND_HINT if "already in use" in log.lower() else ""
+                    raise ClusterError(f"{name} ended with code {facts['code']} while starting{hint}{log}")
             return bool(await self._calls.call(self._ready, self._direct[name]))
 
         await self._until(ready, lambda: f"{name} is not ready{self._log(name)}")

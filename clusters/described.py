@@ -10,17 +10,18 @@ from random import Random
 from typing import Any
 
 from crosswind.clusters import elections
+from crosswind.clusters.client_routes import ClientRoutes
 from crosswind.clusters.clock import HostClock
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.options import Options
 from crosswind.clusters.user_client import Calls, UserClient, describe
 from crosswind.system.interface import Node
 
 Facts = dict[str, Any]
 
 START_TIMEOUT_S = 60.0
-# How long a client waits for an answer.
-OPERATION_TIMEOUT_S = 2.0
-ASK_TIMEOUT_S = 0.5
+# SQL that a database has called wrong for so long will not become right.
+WRONG_SQL_S = 10.0
 POLL_S = 0.05
 # What a method raises because it is wrong, not because the system does not answer yet.
 MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError)
@@ -45,6 +46,8 @@ class Described:
     capabilities: frozenset[str]
 
     def __init__(self, system: type[Any], seed: int, nodes: Sequence[str]) -> None:
+        self._system = system()
+        self._options = Options.of(self._system)
         self.nodes = tuple(nodes)
         self.capabilities = self.offers(system)
         self.client_sites = tuple(f"client-{node}" for node in self.nodes)
@@ -52,11 +55,12 @@ class Described:
         self.exits: list[Facts] = []
         self.has_leader = hasattr(system, "leads")
         # How long faults that are aimed at the leader wait for one.
-        self.leader_deadline_s = 2 * max(1.0, getattr(system, "failover_s", 0.0))
-        self._system = system()
+        self.leader_deadline_s = 2 * max(1.0, self._options.failover_s or 0.0)
+        self._ask_timeout_s = max(0.5, self._options.timeout_s / 4)  # of `leads` and `members`
         self._draws = Random(f"{seed}/any-node")
         self._calls = Calls()
         self._direct: dict[str, Node] = {}  # as the harness and its clients see them
+        self._routes = ClientRoutes(self._direct)
         # {node: number of its leadership}, of those that lead by their last answer.
         self._terms: dict[str, int] = {}
         self._led = 0
@@ -74,13 +78,70 @@ class Described:
             with contextlib.suppress(Exception):
                 await self._calls.call(self._system.close)
         self._calls.close()
+        self._routes.close()
 
     async def _until_usable(self) -> None:
         """Returns when one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
+        prepared = not hasattr(self._system, "prepare")
+        unled_s = time.monotonic() + self.leader_deadline_s
+        refused = ""
+
+        async def is_led() -> bool:
+            """A cluster that elects no leader by itself may wait for `prepare` to form it."""
+            nonlocal prepared, refused
+            if await self.leader():
+                return True
+            if not prepared and time.monotonic() >= unled_s:
+                try:
+                    prepared, refused = await self._prepare(), ""
+                except Exception as error:  # it may rely on a leader, and fail in any way without one
+                    refused = f"; `prepare`: {describe(error)}"
+            return False
+
         if self.has_leader:
-            await self._until(self.leader, lambda: f"no node leads{self._trouble}")
-        if hasattr(self._system, "prepare"):
+            await self._until(is_led, lambda: f"no node leads{refused or self._trouble}")
+        if not prepared:
             await self._until(self._prepare, lambda: "`prepare` does not succeed")
+        self._routes = ClientRoutes(self._direct)
+        self._routes.watch()
+
+    def _as_peers(self) -> list[Node]:
+        """Return the nodes with the addresses by which they reach each other."""
+        return list(self._direct.values())
+
+    async def traffic(self) -> Facts:
+        """Return what checkers must know about the ways that the system's traffic took."""
+        return {"clients_stay": self._routes.stay}
+
+    async def unready(self, name: str) -> str:
+        """Return why a node is not ready; "" if it is."""
+        try:
+            async with asyncio.timeout(self._options.catch_up_s):
+                return "" if await self._ready(self._direct[name]) else "`ready` returns False"
+        except MISTAKES:
+            raise
+        except Exception as error:
+            return describe(error)
+
+    async def unsettled(self) -> str:
+        """Wait for the system's `settled`, if it has one. Return why it did not come in time; "" if it did."""
+        if not hasattr(self._system, "settled"):
+            return ""
+        within_s, last = 4 * self._options.catch_up_s, ""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(within_s):
+                while True:
+                    try:
+                        if await self._calls.call(self._system.settled, list(self._direct.values())):
+                            return ""
+                    except MISTAKES:
+                        raise
+                    except Exception as error:
+                        last = f" (last: {describe(error)})"
+                    await asyncio.sleep(POLL_S)
+        return (
+            f"`settled` was not true within {within_s:g} s{last}; raise catch_up_s if the work takes longer"
+        )
 
     def addresses(self, site: str) -> dict[str, str]:
         return {name: next(iter(node.address.values())) for name, node in self._direct.items()}
@@ -93,8 +154,8 @@ class Described:
             self._calls,
             first=pinned or self._leader or self._draws.choice(self.nodes),
             turn=(lambda refused: refused) if pinned else self._turn,
-            uncertain=getattr(self._system, "uncertain", ()),
-            timeout_s=OPERATION_TIMEOUT_S,
+            options=self._options,
+            routes=self._routes,
         )
 
     def _turn(self, refused: str) -> str:
@@ -132,7 +193,7 @@ class Described:
         """Return whether a node leads; None: it does not answer."""
         ask = self._system.leads if self.has_leader else _accepts
         try:
-            async with asyncio.timeout(ASK_TIMEOUT_S):
+            async with asyncio.timeout(self._ask_timeout_s):
                 return bool(await self._calls.call(ask, self._direct[name])) and self.has_leader
         except MISTAKES:
             raise
@@ -161,13 +222,14 @@ class Described:
         return bool(await self._calls.call(getattr(self._system, "ready", _accepts), node))
 
     async def _prepare(self) -> bool:
-        await self._calls.call(self._system.prepare, list(self._direct.values()))
+        await self._calls.call(self._system.prepare, self._as_peers())
         return True
 
     async def _until(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
-        """Asks again and again until the answer is true. Raises ClusterError after START_TIMEOUT_S, with
+        """Asks again and again until the answer is true. Raises ClusterError after start_s, with
         what was last raised: a system that starts may answer in any way."""
-        deadline_s, last = time.monotonic() + START_TIMEOUT_S, ""
+        began_s = since_s = time.monotonic()
+        deadline_s, last = began_s + (self._options.start_s or START_TIMEOUT_S), ""
         while time.monotonic() < deadline_s:
             try:
                 async with asyncio.timeout(deadline_s - time.monotonic()):
@@ -176,9 +238,16 @@ class Described:
             except (ClusterError, *MISTAKES):
                 raise
             except Exception as error:
-                last = f"; last: {describe(error)}"
+                if (said := f"; last: {describe(error)}") != last and (
+                    time.monotonic() < deadline_s or not last
+                ):
+                    last, since_s = said, time.monotonic()
+                # Every SQL driver has a class of this name (PEP 249).
+                is_wrong_sql = any(kind.__name__ == "ProgrammingError" for kind in type(error).__mro__)
+                if is_wrong_sql and time.monotonic() - since_s > WRONG_SQL_S:
+                    raise ClusterError(f"{otherwise()}{last}") from None
             await asyncio.sleep(POLL_S)
-        raise ClusterError(f"after {START_TIMEOUT_S:g} s {otherwise()}{last}")
+        raise ClusterError(f"after {deadline_s - began_s:g} s (start_s) {otherwise()}{last}")
 
 
 async def _accepts(node: Node) -> bool:

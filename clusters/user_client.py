@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import http.client
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
+from crosswind.clusters.client_routes import GIVEN, ClientRoutes
+from crosswind.clusters.options import Options
 from crosswind.system.interface import Fail, Node
 
 # After these nobody knows whether the operation happened. HTTPException: a server that ends in mid-answer.
@@ -30,10 +33,17 @@ class Calls:
         return await asyncio.wrap_future(self.in_thread(function, *arguments))
 
     def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
-        return self._threads.submit(function, *arguments)
+        return self._threads.submit(contextvars.copy_context().run, _guarded, function, *arguments)
 
     def close(self) -> None:
         self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _guarded(function: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return function(*arguments)
+    except StopIteration as error:  # a future cannot carry it, and would never be done
+        raise RuntimeError("StopIteration").with_traceback(error.__traceback__) from None
 
 
 class UserClient:
@@ -55,23 +65,28 @@ class UserClient:
         *,
         first: str,
         turn: Callable[[str], str],
-        uncertain: Sequence[type[Exception]],
-        timeout_s: float,
+        options: Options,
+        routes: ClientRoutes,
     ) -> None:
         """first: the node to begin with. turn(node): the node to go on with after that one raised Fail."""
-        self.uncertain = (*UNCERTAIN, *uncertain)
+        self.uncertain = (*UNCERTAIN, *options.uncertain)
         self._make, self._nodes, self._calls = make, nodes, calls
-        self._at, self._turn, self._timeout_s = first, turn, timeout_s
+        self._at, self._turn, self._options, self._routes = first, turn, options, routes
+        self._asked = first
         self._client: Any = None
         self._running: Future[Any] | None = None
         # A constructor may need the event loop where the client is written for it.
-        self._is_async = any(inspect.iscoroutinefunction(method) for method in vars(make).values())
+        self._is_async = any(
+            inspect.iscoroutinefunction(getattr(make, name, None))
+            for name in dir(make)
+            if not name.startswith("_")
+        )
 
     @property
     def node(self) -> str:
         """The node that the client says it talks to, or the one that it was told to."""
         said = getattr(self._client, "node", None)
-        return said.name if isinstance(said, Node) else self._at
+        return said.name if isinstance(said, Node) else self._asked
 
     async def open(self, deadline_s: float) -> None:
         """Does nothing: each operation connects if there is no connection."""
@@ -80,21 +95,42 @@ class UserClient:
         """Return one of the client's operations as a coroutine function."""
 
         async def operate(*arguments: Any) -> Any:
-            async with asyncio.timeout(self._timeout_s):
-                try:
-                    client = await self._connected()
-                    return await self._call(getattr(client, name), *arguments)
-                except Fail:
-                    self._at = self._turn(self._at)
-                    await self.close()
-                    raise
+            self._asked = self._at
+            given = GIVEN.set(self._at)
+            try:
+                async with asyncio.timeout(self._options.timeout_of(name)):
+                    return await self._operate(name, arguments)
+            finally:
+                GIVEN.reset(given)
 
         return operate
+
+    async def _operate(self, name: str, arguments: tuple[Any, ...]) -> Any:
+        refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
+        try:
+            client = await self._connected()
+            return await self._call(getattr(client, name), *arguments)
+        except Exception as error:
+            # If both lists have one of its classes, the most specific class decides.
+            listed = next(
+                (kind for kind in type(error).__mro__ if kind in (*refusals, *self.uncertain)), None
+            )
+            if listed is None:
+                error.add_note(
+                    "This ended the run, since it looks like a bug in the client. If it only means that an answer"
+                    f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
+                    " happen, add it to `failed` or raise crosswind.Fail."
+                )
+            if listed not in refusals:
+                raise
+            self._at = self._turn(self._at)
+            await self.close()
+            raise error if isinstance(error, Fail) else Fail(describe(error)) from None
 
     async def _connected(self) -> Any:
         if self._client is None:
             try:
-                self._client = await self._call(self._make, self._nodes[self._at], [*self._nodes.values()])
+                self._client = await self._call(self._make, self._nodes[self._at], self._routes.nodes())
             except self.uncertain as error:  # nothing was asked yet
                 raise Fail(f"no connection to {self._at}: {describe(error)}") from None
         return self._client
@@ -125,4 +161,4 @@ class UserClient:
 
 
 def describe(error: BaseException) -> str:
-    return f"{type(error).__name__}: {error}".removesuffix(": ")[:200]
+    return " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")[:200]

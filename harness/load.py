@@ -9,7 +9,7 @@ from functools import partial
 from random import Random
 from typing import Any, Protocol
 
-from crosswind.checkers.history import OpType
+from crosswind.checkers.history import Op
 from crosswind.harness.clock import now_s
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.plan import Plan
@@ -18,8 +18,9 @@ from crosswind.system import ORCHESTRATOR
 from crosswind.system.interface import Fail
 from crosswind.system.orchestrator.client import Service
 from crosswind.system.orchestrator.operations import Operations
+from crosswind.workloads.answers import ShapeError
 from crosswind.workloads.append import Lists
-from crosswind.workloads.workload import Workload
+from crosswind.workloads.workload import Unfinished, Workload
 
 OPEN_TIMEOUT_S = 5.0
 ASK_TWICE = 0.1  # share of a retrying client's commands that are sent again although answered
@@ -93,7 +94,7 @@ class Load:
 
     def __init__(self, plan: Plan, workload: Workload, cluster: Target, recorder: Recorder) -> None:
         self._plan = plan
-        self._workload = workload
+        self.workload = workload
         self._by_service: dict[Service, Workload] = {"control-plane": Lists(), workload.service: workload}
         self._cluster = cluster
         self._recorder = recorder
@@ -121,7 +122,7 @@ class Load:
     async def rehearse(self, deadline_s: float) -> None:
         """Has each kind of operation succeed once, in calm, so that mistakes in a client show at once. Raises
         RehearsalError if one does not within the time."""
-        workload = self._workload
+        workload = self.workload
         for f in workload.operations:
             draw = partial(_draw_one, workload, f, self._draws)
             if not await self._insist(workload.service, [draw], deadline_s):
@@ -133,9 +134,9 @@ class Load:
 
     async def final_reads(self, deadline_s: float) -> tuple[int, int]:
         """Reads everything that was ever written to once more; returns (wanted, answered)."""
-        reads = self._workload.final_reads()
+        reads = self.workload.final_reads()
         draws = [partial(_same, read) for read in reads]
-        return len(reads), await self._insist(self._workload.service, draws, deadline_s)
+        return len(reads), await self._insist(self.workload.service, draws, deadline_s)
 
     async def _insist(
         self,
@@ -149,32 +150,29 @@ class Load:
         worker to worker; returns how many were within the time. It never asks for the same again: a write in
         doubt may have happened, and one value written twice tells nobody which of the two was read."""
         deadline = now_s() + deadline_s
-        slot = Slot(0, self._cluster.client_sites[0], service=service)
-        process, client, done = 0, None, 0
-        try:
+        done = 0
+        async with Caller(self, Slot(0, self._cluster.client_sites[0], service=service)) as caller:
             while done < len(draws) and now_s() < deadline:
-                if client is None:
-                    process = self._new_process()
-                    client = await self._open(slot, process)
-                    continue
-                kind = await self._operate(client, slot, process, *draws[done](), ask_twice=ask_twice)
-                done += kind == "ok"
-                if kind == "fail":
-                    await asyncio.sleep(PAUSE_S)
-                if kind == "info":
-                    await client.close()
-                    client = None
-            if client is not None:
-                await self._last(client, slot, process)
-        finally:
-            if client is not None:
-                await client.close()
+                if await caller.connect():
+                    kind = (await caller.ask(*draws[done](), ask_twice=ask_twice)).type
+                    done += kind == "ok"
+                    if kind == "fail" or (kind == "info" and self._plan.system != ORCHESTRATOR):
+                        await asyncio.sleep(PAUSE_S)
         return done
+
+    def caller(self, node: str | None = None) -> Caller:
+        """Return a client for single operations, at this node or at any."""
+        return Caller(self, Slot(0, self._cluster.client_sites[0], node, service=self.workload.service))
+
+    def probes(self) -> dict[str, Callable[[], tuple[str, Any]]]:
+        """Return functions that draw a write and, if the workload has one, a read."""
+        read = self.workload.probe()
+        return {"write": self._draw_write, **({"read": partial(_same, read)} if read else {})}
 
     async def _occupy(self, slot: Slot, stop: asyncio.Event) -> None:
         """One process after another in this slot; each lives until an operation's fate is unknown."""
         pace = Random(f"{self._plan.seed}/pace/{slot.number}")
-        is_load = slot.service == self._workload.service
+        is_load = slot.service == self.workload.service
         mean_s = self._plan.concurrency / self._plan.rate if is_load else COMMANDS_EVERY_S
         # Sessions make this safe: a late command has no effect once a later one was applied.
         goes_on = slot.retry and slot.service == "control-plane" and self._plan.system == ORCHESTRATOR
@@ -195,7 +193,7 @@ class Load:
                     due = max(due + pace.uniform(0.5, 1.5) * mean_s, now_s())
                     f, value = self._draw(slot)
                     twice = slot.retry and pace.random() < ASK_TWICE
-                    if await self._operate(client, slot, process, f, value, ask_twice=twice) == "info":
+                    if (await self._operate(client, slot, process, f, value, ask_twice=twice)).type == "info":
                         process = self._new_process()
                         if not goes_on:
                             break
@@ -220,9 +218,9 @@ class Load:
         return client
 
     def _draw(self, slot: Slot) -> tuple[str, Any]:
-        if slot.service != self._workload.service:
+        if slot.service != self.workload.service:
             return self._draw_write()
-        return self._workload.draw(self._draws, reads_only=slot.reads_only)
+        return self.workload.draw(self._draws, reads_only=slot.reads_only)
 
     def _draw_write(self) -> tuple[str, Any]:
         """One for the control plane."""
@@ -237,29 +235,75 @@ class Load:
 
     async def _operate(
         self, client: Client, slot: Slot, process: int, f: str, value: Any, *, ask_twice: bool
-    ) -> OpType:
-        """Invokes and records one operation; returns its completion's type."""
+    ) -> Op:
+        """Invoke and record one operation; return its completion."""
         complete = partial(self._recorder.complete, process)
         client.ask_twice = ask_twice
         self._recorder.invoke(process, f, value, slot.pinned)
         try:
             seen = await self._by_service[slot.service].call(client, f, value)
         except Fail as refusal:
-            complete("fail", f, value, client.node, error=str(refusal), witness=client.index)
-            return "fail"
+            return complete("fail", f, value, client.node, error=str(refusal), witness=client.index)
         except client.uncertain as doubt:
-            complete("info", f, value, client.node, error=str(doubt) or type(doubt).__name__)
-            return "info"
+            if isinstance(doubt, ShapeError):  # a system may call every exception uncertain
+                raise
+            seen = doubt.value if isinstance(doubt, Unfinished) else value
+            return complete("info", f, seen, client.node, error=str(doubt) or type(doubt).__name__)
         except BaseException as broken:
             # Cancelled, or a bug in the client: what became of the operation is not known either way.
             complete("info", f, value, slot.pinned, error=repr(broken))
             raise
-        complete("ok", f, seen, client.node, witness=client.index)
-        return "ok"
+        return complete("ok", f, seen, client.node, witness=client.index)
 
     def _new_process(self) -> int:
         self._next_process += 1
         return self._next_process - 1
+
+
+class Caller:
+    """A client for one operation after another. After an unknown outcome it goes on as a new process.
+
+    invocation: the index of its last invocation. ok: how many of its operations succeeded
+    """
+
+    def __init__(self, load: Load, slot: Slot) -> None:
+        self.pinned = slot.pinned
+        self.invocation = self.ok = 0
+        self._load, self._slot = load, slot
+        self._client: Client | None = None
+        self._process = 0
+
+    async def __aenter__(self) -> Caller:
+        return self
+
+    async def __aexit__(self, error: type[BaseException] | None, *_: object) -> None:
+        if self._client is not None:
+            try:
+                if error is None:
+                    await self._load._last(self._client, self._slot, self._process)
+            finally:
+                await self._client.close()
+
+    async def connect(self) -> bool:
+        """Open a session if there is none; return whether there is one now."""
+        if self._client is None:
+            self._process = self._load._new_process()
+            self._client = await self._load._open(self._slot, self._process)
+        return self._client is not None
+
+    async def ask(self, f: str, value: Any, *, ask_twice: bool = False) -> Op:
+        """Carry out and record one operation; return its completion."""
+        while self._client is None:
+            await self.connect()
+        self.invocation = len(self._load._recorder.ops)
+        answer = await self._load._operate(
+            self._client, self._slot, self._process, f, value, ask_twice=ask_twice
+        )
+        self.ok += answer.type == "ok"
+        if answer.type == "info":
+            client, self._client = self._client, None
+            await client.close()
+        return answer
 
 
 def _draw_one(workload: Workload, wanted: str, rng: Random) -> tuple[str, Any]:

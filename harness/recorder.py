@@ -25,8 +25,8 @@ class Recorder:
     counts: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
 
-    def invoke(self, process: int, f: str, value: Any, node: str | None) -> None:
-        self._record(process, "invoke", f, value, node)
+    def invoke(self, process: int, f: str, value: Any, node: str | None) -> Op:
+        return self._record(process, "invoke", f, value, node)
 
     def complete(
         self,
@@ -38,10 +38,10 @@ class Recorder:
         *,
         error: str | None = None,
         witness: int | None = None,
-    ) -> None:
+    ) -> Op:
         self.counts[kind] += 1
         self.outcomes[outcome_of(kind, error)] += 1
-        self._record(process, kind, f, value, node, error, witness)
+        return self._record(process, kind, f, value, node, error, witness)
 
     def nemesis(self, kind: OpType, name: str, value: dict[str, Any], error: str | None = None) -> None:
         self._record(NEMESIS, kind, name, value, error=error)
@@ -55,5 +55,6 @@ class Recorder:
         node: str | None = None,
         error: str | None = None,
         witness: int | None = None,
-    ) -> None:
+    ) -> Op:
         self.ops.append(Op(len(self.ops), self.now_ns(), process, kind, f, value, node, error, witness))
+        return self.ops[-1]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import traceback
 from collections import Counter
 from collections.abc import Sequence
@@ -15,6 +16,7 @@ from crosswind.clusters import object_store
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.registry import CLUSTERS
 from crosswind.clusters.scratch import temporary
+from crosswind.harness.errors import RehearsalError
 from crosswind.harness.live import Board, Publisher
 from crosswind.harness.options import draw_seed, given, plans
 from crosswind.harness.plan import Plan
@@ -23,6 +25,7 @@ from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.harness.subject import supported
 from crosswind.reports.record import LATEST, RecordError
 from crosswind.reports.text import failure, run_table
+from crosswind.workloads.answers import ShapeError
 
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
@@ -185,8 +188,9 @@ class RunItem(pytest.Item):
         root = self.config.rootpath
         try:
             result = run_plan(self._plan, root / RUNS, self._publisher.show)
-        except (ClusterError, RecordError) as error:
-            raise pytest.fail.Exception(str(error), pytrace=False) from None
+        except (ClusterError, RecordError, RehearsalError, ShapeError) as error:
+            said = "\n".join([str(error), *getattr(error, "__notes__", ())])
+            raise pytest.fail.Exception(said, pytrace=False) from None
         except KeyboardInterrupt:
             report = RUNS / LATEST / "report.html"
             pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
@@ -208,7 +212,7 @@ class RunItem(pytest.Item):
         shown: Any = super().repr_failure(excinfo, style)
         if isinstance(excinfo.value, pytest.fail.Exception) and getattr(shown, "reprcrash", None) is not None:
             said = str(excinfo.value)
-            shown.reprcrash.message = repr(self._error) if self._error else said.partition("  ")[2] or said
+            shown.reprcrash.message = repr(self._error) if self._error else re.sub(r"^[A-Z]+  ", "", said)
         return shown
 
     def reportinfo(self) -> tuple[Path, None, str]:

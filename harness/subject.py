@@ -12,6 +12,7 @@ from typing import Any
 from crosswind.clusters.any_system import SystemCluster
 from crosswind.clusters.compose_file import ComposeCluster
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.options import Options
 from crosswind.clusters.running import RunningCluster
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis import NEMESES
@@ -44,7 +45,11 @@ class Subject:
         self.system = _load(word)
         file, _, name = word.partition(":")
         self.name = "-".join(filter(None, (Path(file).stem, name)))
-        self.failover_s = self._failover_s()
+        try:
+            self.options = Options.of(self.system)
+        except ClusterError as error:
+            raise PlanError(f"--system={word}: {error}") from None
+        self.failover_s = self.options.failover_s
 
     @property
     def pace(self) -> float:
@@ -118,18 +123,6 @@ class Subject:
         return (
             f"--workload={workload} --system={self.word}: not supported, since {why}; supported: {supported}"
         )
-
-    def _failover_s(self) -> float | None:
-        """How long the next leader takes; None: there are no leaders."""
-        if not hasattr(self.system, "leads"):
-            return None
-        failover_s = getattr(self.system, "failover_s", None)
-        if not isinstance(failover_s, (int, float)) or not 0 < failover_s <= 600:
-            raise PlanError(
-                f"--system={self.word}: failover_s is {failover_s!r}; a system with `leads` needs the seconds"
-                " from a leader's failure to the next leader, such as failover_s = 2.0"
-            )
-        return float(failover_s)
 
 
 def supported(cluster: type[Any], system: type[Any] | None = None) -> list[str]:

@@ -18,10 +18,12 @@ from crosswind.harness.harm import DONE_WITHIN_S, Harm
 from crosswind.harness.load import Load
 from crosswind.harness.plan import Plan
 from crosswind.harness.recorder import Recorder
+from crosswind.harness.roll_call import RollCall
 from crosswind.harness.watch import Watch
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import draw, paced
 from crosswind.workloads import WORKLOADS
+from crosswind.workloads.answers import expect_returns
 
 LEADER_DEADLINE_S = 15.0
 RECOVERY_DEADLINE_S = 20.0
@@ -86,7 +88,12 @@ class Trial:
             "nemeses": [name for name in self.plan.nemeses if name != "none"],
         }
         if self.plan.subject is not None:
-            self.facts |= {"system": self.plan.system, "failover_s": self.plan.subject.failover_s}
+            self.facts |= {
+                "system": self.plan.system,
+                "failover_s": self.plan.subject.failover_s,
+                "has_leaders": cluster.has_leader,
+                "delivery": self.plan.subject.options.delivery,
+            }
         if not self._given:
             pace = self.plan.pace
             steps = draw(
@@ -129,7 +136,10 @@ class Trial:
             await self._until(self._workers_online, WORKERS_DEADLINE_S)
         else:  # its cluster has waited for a leader
             load_ = Load(self.plan, subject.workload(self.plan.workload, self.keys), cluster, self.recorder)
+            expect_returns(subject.system.Client, load_.workload.answers)
             await load_.rehearse(REHEARSAL_DEADLINE_S * self.plan.pace)
+            roll_call = RollCall(load_, cluster.nodes, subject.options.catch_up_s, cluster.unready)
+            await roll_call.before()
         self._phase("load")
         stop = asyncio.Event()
         try:
@@ -148,8 +158,19 @@ class Trial:
                 await harm.heal()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
         self.facts["recovered"] = await load_.command(self._recovery_deadline_s)
-        if self.facts["recovered"]:  # else there is nobody to ask, and the checkers say so
+        if subject is not None:
+            self.facts |= await cluster.traffic()
+        if not self.facts["recovered"]:  # there is nobody to ask, and the checkers say so
+            return
+        if subject is None:
             await self._calm(load_)
+            return
+        self._phase("recovered")
+        await roll_call.after()
+        self.facts["unsettled"] = await cluster.unsettled()
+        self._phase("final")
+        self.facts["final_reads"] = await roll_call.final_reads()
+        self.facts["roll_call"] = roll_call.facts
 
     async def _calm(self, load_: Load) -> None:
         """Nothing is broken any more: some commands, with time to see every follower apply them; and

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from crosswind.checkers.history import NEMESIS, Call, FaultWindow, Op
+from crosswind.checkers.progress import has_leaders as is_led
 from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import words
 from crosswind.reports.measure import Measured, outcome
@@ -65,6 +66,7 @@ _NAMES = {
     "All reads see writes in the same order": "long-fork",
     "A connected majority makes progress": """no-progress no-leader unanswered slow-follower recovery
         availability""",
+    "Every node serves again once the faults are over": "node-stuck no-recovery",
     "Memory does not grow with the number of requests": "memory-leak",
     "Processes end only when a fault ends them": "node-died unexpected-exit exits",
     "The leader knows which workers are online": "workers workers-offline",
@@ -325,7 +327,7 @@ def _context(measured: Measured, ns: int) -> str:
         since = words.duration(ns - fault_end_ns(measured, last))
         faults = f"none, {since} after {_fault(measured, last)}"
     known = measured.history.events or measured.history.observations
-    has_leaders = measured.history.facts.get("failover_s", 0) is not None  # a user's system may have none
+    has_leaders = is_led(measured.history)
     said = [f"leader: {', '.join(leaders) or 'none'}"] if known and has_leaders else []
     said += [f"active faults: {faults}"] if measured.nodes or measured.faults else []
     return "; ".join(said)

@@ -118,5 +118,5 @@ class Start:
     """
 
     command: Sequence[object]
-    env: Mapping[str, str] = field(default_factory=dict)
+    env: Mapping[str, object] = field(default_factory=dict)
     files: Mapping[str, str] = field(default_factory=dict)

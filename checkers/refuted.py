@@ -1,0 +1,63 @@
+"""Faults whose proof the system's own traffic refutes."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+
+from crosswind.checkers.history import Call, FaultWindow, History
+from crosswind.checkers.words import count
+
+# {nemesis: the state of its nodes}
+SILENCING = {"pause": "paused", "kill": "dead", "stop": "stopped", "power-off": "without power"}
+# Nemeses that work on the links between nodes. The last two also restart nodes.
+ONLY_LINKS = ("partition", "latency", "churn", "slow-ack")
+ON_LINKS = (*ONLY_LINKS, "deposed", "bare-majority")
+
+
+def refuted(history: History) -> Iterator[str]:
+    """Yield a reason for each fault of a user's system that did not do what its proof says."""
+    if "system" not in history.facts:
+        return
+    faults = list(history.faults())
+    on_links = next((fault.nemesis for fault in faults if fault.nemesis in ON_LINKS), None)
+    for bypass in history.facts.get("bypasses", ()) if on_links else ():
+        yield f"{on_links} is not proven: {bypass}"
+    served = [call for call in history.calls() if call.type == "ok"]
+    for fault in faults:
+        if fault.took_effect and fault.nemesis in SILENCING:
+            yield from _served_meanwhile(history, fault, _during(served, fault, faults))
+
+
+def _during(calls: Sequence[Call], fault: FaultWindow, faults: Sequence[FaultWindow]) -> list[Call]:
+    """Return the calls that began and finished during the fault, before another fault could start its nodes anew."""
+    until_ns = fault.heal_ns or math.inf
+    for other in faults:
+        restarts = other is not fault and other.nemesis not in (*ONLY_LINKS, "pause", "clock")
+        if (
+            restarts
+            and set(other.nodes) & set(fault.nodes)
+            and (other.healed_ns or math.inf) > fault.inject_ns
+        ):
+            until_ns = min(until_ns, other.inject_ns)
+    first, last = (
+        bisect_right(calls, at_ns, key=lambda call: call.invoke.time_ns)
+        for at_ns in (fault.injected_ns, until_ns)
+    )
+    return [call for call in calls[first:last] if call.completion and call.completion.time_ns < until_ns]
+
+
+def _served_meanwhile(history: History, fault: FaultWindow, calls: list[Call]) -> Iterator[str]:
+    """A client that follows redirects may have been served by any node, so it refutes only a fault of all."""
+    hint = ""
+    if not set(fault.nodes) >= set(history.facts["nodes"]):
+        stay = history.facts.get("clients_stay", False)
+        calls = [call for call in calls if stay and call.completion and call.completion.node in fault.nodes]
+        hint = "; a client that turns to another node must keep that node in self.node"
+    if calls and (first := calls[0].completion):
+        yield (
+            f"{fault.nemesis} (step {fault.step}) is not proven: {count(len(calls), 'operation')} began and"
+            f" succeeded while {first.node} was {SILENCING[fault.nemesis]}, first #{calls[0].invoke.index}."
+            f" The fault missed the process that serves{hint}"
+        )
