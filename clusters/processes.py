@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.process_tree import descendants
 
 Facts = dict[str, Any]
 
@@ -129,6 +130,10 @@ class Processes:
     def groups(self) -> dict[int, str]:
         """Return {process group: name} of all that run."""
         return {c.process.pid: c.name for c in self._children.values() if not c.ended.done()}
+
+    def members(self) -> dict[int, str]:
+        """Return {pid: node} of all processes of all nodes."""
+        return {pid: name for root, name in self.groups().items() for pid in (root, *descendants(root))}
 
     def is_paused(self, name: str) -> bool:
         return self._child(name).paused
