@@ -16,20 +16,20 @@ import json
 import math
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
-from itertools import accumulate, compress, islice, pairwise, repeat
+from itertools import accumulate, chain, compress, islice, pairwise, repeat
 from operator import le, lt
 from pathlib import Path
 from typing import Any, Literal
 
 from crosswind.checkers.formats.bulk import TYPES, collector_paused, make_ops
+from crosswind.checkers.formats.call_records import is_call_record, op_maps_of
 from crosswind.checkers.formats.edn import Edn, place
 from crosswind.checkers.formats.json_text import expect_shallow, parse, parse_file
 from crosswind.checkers.formats.nemesis import NemesisOp, faults
 from crosswind.checkers.formats.op_maps import (
     ABSENT,
+    KNOWN_FIELDS,
     Columns,
     OpMap,
     columns_of,
@@ -37,12 +37,13 @@ from crosswind.checkers.formats.op_maps import (
     read_op_maps,
     shown,
 )
+from crosswind.checkers.formats.spelling import respelled
+from crosswind.checkers.formats.times import Time, find_clock, nanoseconds, time_of
 from crosswind.checkers.history import NEMESIS, History, HistoryError
 
 Order = Literal["lines", "time"]
 _NUMBER = (int, float)
-# Larger times are no number of nanoseconds.
-_MOST = 1 << 62
+_TIME = OpMap._fields.index("time")
 # The f of transactions, whose op maps may go without.
 TRANSACTION = "txn"
 
@@ -66,7 +67,7 @@ def read_json(text: str, path: Path, order: Order | None = None) -> History:
     if text.lstrip().startswith("["):
         records = parse_file(text, path)
         return history_of(
-            _shallow(records), lambda number: place(path, text, _element(text, number)), order=order
+            _shallow(records, text, path), lambda number: place(path, text, _element(text, number)), order=order
         )
     return history_of(_lines(text, path), lambda number: f"{path}:{number}:1", order=order)
 
@@ -78,28 +79,70 @@ def history_of(
     nil_reads: str | None = "unrecorded",
     order: Order | None = None,
 ) -> History:
-    """Return the history of op maps, each with a number that `locate` turns into its place in the file.
+    """Return the history of op maps or call records, each with a number that `locate` turns into its place.
 
     A process that goes on after an info becomes another one. Where nothing was ever invoked, as in the
     smallest of Elle's cases, each transaction is taken to begin right before its completion. Raises
     HistoryError with the place.
     """
+    with collector_paused():
+        rest = iter(records)
+        first = [*islice(rest, 1)]
+        if not (first and is_call_record(first[0][1])):
+            return _of_op_maps(chain(first, rest), locate, nil_reads, order)
+        if order == "lines":
+            raise HistoryError(f"{locate(first[0][0])}: calls and returns have their own order; omit --order")
+        ops = op_maps_of(chain(first, rest), locate)
+        return _history(columns_of(op for _, op in ops), lambda at: locate(ops[at][0]), None, None)
+
+
+def _of_op_maps(
+    records: Iterable[tuple[int, Any]],
+    locate: Callable[[int], str],
+    nil_reads: str | None,
+    order: Order | None,
+) -> History:
     maps: list[OpMap] = []
     numbers: list[int] = []
+    others: dict[Any, dict[int, Any]] = {}
     number = 0
-    with collector_paused():
+    try:
+        for at, (number, written) in enumerate(records):
+            record = respelled(written)
+            maps.append(OpMap.of(record))
+            numbers.append(number)
+            if maps[-1].time is None and not record.keys() <= KNOWN_FIELDS:
+                for name, field in zip(written, record, strict=True):
+                    if field not in KNOWN_FIELDS:
+                        others.setdefault(name, {})[at] = record[field]
+    except ValueError as error:
+        raise HistoryError(f"{locate(number)}: {error}") from None
+    columns = columns_of(maps)
+    clock = find_clock(maps, others) if others else None
+    if clock is not None:
+        columns[_TIME][:] = map(others[clock].get, range(len(maps)))
+    history = _history(columns, lambda position: locate(numbers[position]), nil_reads, order)
+    if clock is not None and "lines_back" in history.facts:
+        history.facts["lines_back"]["first"] += f" (times are taken from the field {shown(clock)})"
+    return history
+
+
+def _times(written: Sequence[Any], locate: Callable[[int], str], order: Order | None) -> Iterator[Time]:
+    """Yield times as numbers. Raises HistoryError for one that cannot be read, unless times do not count."""
+    for at, time in enumerate(written):
         try:
-            for number, record in records:
-                maps.append(OpMap.of(record))
-                numbers.append(number)
+            yield time_of(time)
         except ValueError as error:
-            raise HistoryError(f"{locate(number)}: {error}") from None
-        return _history(columns_of(maps), lambda position: locate(numbers[position]), nil_reads, order)
+            if order != "lines":
+                raise HistoryError(f"{locate(at)}: {error}; --order lines ignores times") from None
+            yield None
 
 
 def _history(
     maps: Columns, locate: Callable[[int], str], nil_reads: str | None, order: Order | None
 ) -> History:
+    if not {*map(type, maps[_TIME])} <= {int, type(None)}:
+        maps[_TIME][:] = _times(maps[_TIME], locate, order)
     operations = _Operations(maps, locate, timed=order != "lines")
     operations.pair()
     return _Timeline(operations, nil_reads).history(order)
@@ -258,7 +301,7 @@ class _Timeline:
         self._operations = operations
         self._nemesis, self._times = operations.nemesis, operations.time
         if not {*map(type, self._times)} <= {int, type(None)}:
-            times = _nanoseconds([*self._times, *(op.time for _, op in self._nemesis)])
+            times = nanoseconds([*self._times, *(op.time for _, op in self._nemesis)])
             self._times, others = times[: len(self._times)], times[len(self._times) :]
             self._nemesis = [
                 (at, op._replace(time=time)) for (at, op), time in zip(self._nemesis, others, strict=True)
@@ -275,8 +318,8 @@ class _Timeline:
         if order == "time":
             return self._by_time()
         history = self._arranged(None)
-        back = self._lines_back() if self._timed and order is None else []
-        if not back or not _changes_what_came_before(self._operations.type, self._times):
+        back = self._lines_back() if order is None else []
+        if not back or (self._timed and not _changes_what_came_before(self._operations.type, self._times)):
             return history
         first = self._operations.place(back[0])
         history.facts["lines_back"] = {"count": len(back), "first": first}
@@ -284,10 +327,13 @@ class _Timeline:
 
     def _lines_back(self) -> list[int]:
         """Return the operations with an earlier time than one above them."""
-        if all(map(le, self._times, self._times[1:])):
+        if self._timed and all(map(le, self._times, self._times[1:])):
             return []
-        latest = accumulate(self._times, max)
-        return [at for at, (time, last) in enumerate(zip(self._times, latest, strict=True)) if time < last]
+        known = {
+            at: time for at, time in enumerate(self._times) if time not in (None, -1)
+        }  # -1: Jepsen's none
+        latest = accumulate(known.values(), max)
+        return [at for (at, time), last in zip(known.items(), latest, strict=True) if time < last]
 
     def _by_time(self) -> History:
         """Return the history sorted by time. At equal times, beginnings come before ends: such operations then
@@ -338,28 +384,6 @@ class _Timeline:
         return History(make_ops(len(process), (index, times, process, *rest, repeat(None))), facts=facts)
 
 
-def _nanoseconds(times: list[Any]) -> list[Any]:
-    """Return times that are dates, seconds (as in Python) or parts of seconds as whole nanoseconds. Those of
-    another kind stay, and tell no order."""
-    with suppress(ValueError):
-        times = [_since_1970(time) if type(time) is str else time for time in times]
-    numbers = [time for time in times if isinstance(time, _NUMBER) and math.isfinite(time)]
-    if float not in {*map(type, numbers)}:
-        return times
-    latest = max(map(abs, numbers))
-    scale = next((scale for scale in (1e9, 1e6, 1e3) if latest * scale < _MOST), 1)
-    return [
-        round(time * scale) if isinstance(time, _NUMBER) and abs(time) < _MOST else time for time in times
-    ]
-
-
-def _since_1970(date: str) -> int:
-    """Raises ValueError for a text that is no date of ISO 8601."""
-    when = datetime.fromisoformat(date)
-    passed = (when if when.tzinfo else when.replace(tzinfo=UTC)) - datetime(1970, 1, 1, tzinfo=UTC)
-    return passed // timedelta(microseconds=1) * 1000
-
-
 def _growing(times: Sequence[int]) -> Sequence[int]:
     """Return times that grow from each operation to the next: a nanosecond apart where they do not."""
     if all(map(lt, times, times[1:])):
@@ -395,9 +419,12 @@ def place_of_line(text: str, path: Path, number: int) -> str:
     return f"{path}:{next(islice(lines, number, None))}"
 
 
-def _shallow(records: Iterable[Any]) -> Iterator[tuple[int, Any]]:
+def _shallow(records: Iterable[Any], text: str, path: Path) -> Iterator[tuple[int, Any]]:
     for number, record in enumerate(records):
-        expect_shallow([record])
+        try:
+            expect_shallow([record])
+        except ValueError as error:
+            raise HistoryError(f"{place(path, text, _element(text, number))}: {error}") from None
         yield number, record
 
 

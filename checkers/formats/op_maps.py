@@ -20,9 +20,11 @@ from functools import lru_cache
 from itertools import compress
 from typing import Any, NamedTuple
 
+from crosswind.checkers.formats.bulk import TYPES
 from crosswind.checkers.formats.edn import MAX_DEPTH, Edn, Tokens, clipped, one_value
 from crosswind.checkers.formats.json_text import parse_lines
-from crosswind.checkers.history import HistoryError
+from crosswind.checkers.formats.spelling import fields_of, uncapitalized
+from crosswind.checkers.history import NEMESIS, HistoryError
 
 # The value of an op map without one.
 ABSENT: Any = type("Absent", (), {"__repr__": lambda _: "ABSENT"})()
@@ -58,9 +60,14 @@ class OpMap(NamedTuple):
             raise ValueError(f"process {shown(process)}; expected a number or a name")
         if f is None and "f" in record:
             raise ValueError(f"f {shown(record['f'])}; expected the operation's name")
+        kind = _name(record, "type")
+        if kind and kind not in TYPES and kind.lower() in TYPES:
+            kind, f = kind.lower(), f and uncapitalized(f)
+        if type(process) is str and process.lower() == NEMESIS:
+            process = NEMESIS
         return cls(
             process.removeprefix(":") if type(process) is str else process,
-            _name(record, "type") or record.get("type"),
+            kind or record.get("type"),
             f,
             _value(record) if "value" in record or "key" in record else ABSENT,
             record.get("time"),
@@ -69,6 +76,9 @@ class OpMap(NamedTuple):
             _error(record.get("error")),
             record.get("final?", record.get("final")),
         )
+
+
+KNOWN_FIELDS = frozenset({*OpMap._fields, "key"})
 
 
 def is_transaction(value: Any) -> bool:
@@ -124,7 +134,7 @@ _VALUE = (
 _TAG = r"(?:#[A-Za-z][\w./-]*+ )?"  # which says nothing
 _PATTERNS = {
     "process": f"({_NUMBER}|:{_ATOM})",
-    "type": f"(:{_ATOM})",
+    "type": "(:[a-z]++)",
     "f": f"(:{_ATOM})",
     "value": f"{_TAG}({_VALUE})",
     "time": f"({_NUMBER})",
@@ -234,6 +244,10 @@ class _Reader:
             raise ValueError("more than one map")
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
+        others = {*keys} - _PATTERNS.keys() - {"key"}
+        renamed = {field for key, field in zip(keys, fields_of(keys), strict=True) if key in others}
+        if renamed & KNOWN_FIELDS or (others and "time" not in keys):
+            raise ValueError("fields that may have other names")
         if keys not in self._shapes and "type" in keys and "key" not in keys:
             self._shapes[keys] = _Shape(keys)
             return self._texts(line)

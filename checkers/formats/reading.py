@@ -17,6 +17,7 @@ from crosswind.checkers.formats.edn import place
 from crosswind.checkers.formats.jepsen import Order, read_edn, read_json
 from crosswind.checkers.formats.json_text import content, loads
 from crosswind.checkers.formats.jsonl import read_text
+from crosswind.checkers.formats.tables import is_table, read_table
 from crosswind.checkers.formats.text_lines import is_history_txt, is_log, read_history_txt, read_log
 from crosswind.checkers.history import History, HistoryError
 
@@ -24,6 +25,7 @@ from crosswind.checkers.history import History, HistoryError
 MAX_BYTES = 500_000_000
 # The writer of a pipe must have opened it by then.
 WRITER_WITHIN_S = 5.0
+_PIECE_BYTES = 1 << 20
 _GZIP = b"\x1f\x8b"
 _BEFORE_ANYTHING = re.compile(r"(?:\s++|,|;[^\n]*+)*+")
 _EDN = re.compile(r"[{\[(]|#[A-Za-z_:{]")
@@ -43,8 +45,9 @@ FORMATS: dict[str, Format] = {
     one.name: one
     for one in (
         Format("json-lines", "our own: one operation a line, as in a run's history.jsonl", read_text),
-        Format("jepsen-json", "Jepsen's op maps as JSON: one array, or one a line", read_json),
+        Format("jepsen-json", "Jepsen's op maps or Porcupine's records: one array, or one a line", read_json),
         Format("edn", "Jepsen's op maps as EDN: history.edn of a Jepsen run, Porcupine's kv logs", read_edn),
+        Format("csv", "a table with a header such as process,type,f,value", read_table),
         Format("history-txt", "history.txt of a Jepsen run: lines PROCESS :TYPE :F VALUE", read_history_txt),
         Format(
             "etcd-log", "a Jepsen run's log, with lines INFO jepsen.util - PROCESS :TYPE :F VALUE", read_log
@@ -52,7 +55,7 @@ FORMATS: dict[str, Format] = {
     )
 }
 # The files of a folder that may hold its history; the first one that exists is read.
-_IN_FOLDERS = ("history.jsonl", "history.edn", "history.json", "history.txt")
+_IN_FOLDERS = ("history.jsonl", "history.edn", "history.json", "history.txt", "history.csv")
 
 
 def read_history(path: Path | str, format: str | None = None, order: Order | None = None) -> History:
@@ -108,23 +111,38 @@ def _facts(path: Path) -> dict[str, Any]:
 
 
 def _text(path: Path) -> str:
-    raw = _pipe(path) if path.is_fifo() else _file(path)
-    if raw.startswith(_GZIP):
-        try:
-            with gzip.open(path if path.is_file() else io.BytesIO(raw)) as file:
-                raw = file.read(MAX_BYTES + 1)
-        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-            raise HistoryError(f"{path}: not a whole gzip file ({error})") from None
-    if len(raw) > MAX_BYTES:
-        raise HistoryError(f"{path}: more than {MAX_BYTES} bytes; such a history is kept as columns")
+    with io.BufferedReader(io.BytesIO(_pipe(path))) if path.is_fifo() else path.open("rb") as file:
+        raw = _unpacked(file, path)
     if not raw:
         raise HistoryError(f"{path}: an empty file")
+    if raw.startswith(b"PK\x03\x04"):
+        raise HistoryError(f"{path}: a workbook or a zip archive; save it as CSV, or unpack it")
     return _decoded(raw, path)
 
 
-def _file(path: Path) -> bytes:
-    with path.open("rb") as file:
-        return file.read(MAX_BYTES + 1)
+def _unpacked(file: io.BufferedReader[Any], path: Path) -> bytes:
+    if not file.peek(2).startswith(_GZIP):
+        _expect_small(path.stat().st_size, path)
+        return _all_of(file, path)
+    try:
+        with gzip.open(file) as unpacked:
+            return _all_of(unpacked, path)
+    except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+        raise HistoryError(f"{path}: not a whole gzip file ({error})") from None
+
+
+def _all_of(file: io.BufferedIOBase, path: Path) -> bytes:
+    """Read piece by piece: read(MAX_BYTES) would reserve that much memory for the smallest file."""
+    whole = io.BytesIO()
+    while piece := file.read(_PIECE_BYTES):
+        _expect_small(whole.tell() + len(piece), path)
+        whole.write(piece)
+    return whole.getvalue()
+
+
+def _expect_small(size_bytes: int, path: Path) -> None:
+    if size_bytes > MAX_BYTES:
+        raise HistoryError(f"{path}: more than {MAX_BYTES} bytes; such a history is kept as columns")
 
 
 def _pipe(path: Path) -> bytes:
@@ -136,23 +154,25 @@ def _pipe(path: Path) -> bytes:
                 raise HistoryError(f"{path}: a pipe that nobody writes to")
             time.sleep(0.01)
         os.set_blocking(pipe.fileno(), True)
-        return (first or b"") + io.BufferedReader(pipe).read(MAX_BYTES)
+        return (first or b"") + _all_of(io.BufferedReader(pipe), path)
 
 
 def _decoded(raw: bytes, path: Path) -> str:
-    if raw.startswith((b"\xff\xfe", b"\xfe\xff")):
-        raise HistoryError(f"{path}: text in UTF-16; expected UTF-8")
+    encoding = "UTF-16" if raw.startswith((b"\xff\xfe", b"\xfe\xff")) else "UTF-8"
     try:
-        text = raw.decode("utf-8-sig")
+        text = raw.decode(encoding).removeprefix("\ufeff")
     except UnicodeDecodeError as error:
-        # The part before the error is text, and gives line and column.
-        before = raw[: error.start].decode("utf-8-sig")
-        raise HistoryError(f"{place(path, before, len(before))}: not text in UTF-8") from None
+        # Spreadsheets and the messages in logs use the local code page. Different bytes stay different texts.
+        text = raw.decode(encoding, "backslashreplace").removeprefix("\ufeff")
+        if encoding == "UTF-16" or not (is_table(text) or is_log(text)):
+            # The part before the error is text, and gives line and column.
+            before = raw[: error.start].decode(encoding).removeprefix("\ufeff")
+            raise HistoryError(f"{place(path, before, len(before))}: not text in {encoding}") from None
     if (nul := text.find("\0")) >= 0:
         raise HistoryError(f"{place(path, text, nul)}: not a text file: it holds NUL characters")
     if text.isspace():
         raise HistoryError(f"{path}: nothing but white space")
-    return text
+    return text if "\n" in text else text.replace("\r", "\n")
 
 
 def _format_of(text: str, path: Path, format: str | None) -> Format:
@@ -160,7 +180,10 @@ def _format_of(text: str, path: Path, format: str | None) -> Format:
         return FORMATS[format]
     if _JSON_OBJECT.match(text):
         first_line = text.lstrip().partition("\n")[0]
-        return FORMATS["json-lines" if '"time_ns"' in first_line and text[0] != "[" else "jepsen-json"]
+        is_ours = '"time_ns"' in first_line and '"index"' in first_line and first_line[0] != "["
+        return FORMATS["json-lines" if is_ours else "jepsen-json"]
+    if is_table(text):
+        return FORMATS["csv"]
     begins = _BEFORE_ANYTHING.match(text)
     if _EDN.match(text, begins.end() if begins else 0):
         return FORMATS["edn"]

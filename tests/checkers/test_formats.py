@@ -373,7 +373,7 @@ def test_formats_are_found_by_content_or_forced(tmp_path: Path) -> None:
         read_history(store, "json-lines")
     with pytest.raises(HistoryError, match="no format 'xml'; expected one of json-lines"):
         read_history(lines, "xml")
-    assert list(FORMATS) == ["json-lines", "jepsen-json", "edn", "history-txt", "etcd-log"]
+    assert list(FORMATS) == ["json-lines", "jepsen-json", "edn", "csv", "history-txt", "etcd-log"]
 
 
 def test_an_empty_vector_is_an_empty_history(tmp_path: Path) -> None:

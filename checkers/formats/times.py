@@ -1,0 +1,86 @@
+"""Times as files have them: numbers in any unit, numbers in quotes, dates and times of day."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from crosswind.checkers.formats.op_maps import OpMap, shown
+from crosswind.checkers.formats.spelling import plain
+from crosswind.checkers.history import NEMESIS
+
+Time = int | float | None
+# Larger times are no number of nanoseconds.
+LATEST = 1 << 62
+_NUMBER = re.compile(r"[+-]?[0-9]{1,19}(\.[0-9]*)?([eE][+-]?[0-9]+)?")
+_TIME_OF_DAY = re.compile(r"[0-9]{2}:[0-9]{2}:[0-9]{2}")
+_NANOSECONDS = re.compile(r":[0-9]{2}[.,][0-9]{6}([0-9]{1,3})")
+_CLOCK = re.compile(r"(?:time|timestamp|datetime)(?:[num]?s|utc)?")
+
+
+def time_of(written: Any) -> Time:
+    """Return a time as a number; None if it was left empty. Raises ValueError."""
+    time = written
+    if type(time) is str:
+        time = _parsed(time.strip())
+    if time is None or (type(time) in (int, float) and abs(time) <= 2 * LATEST):
+        return time  # type: ignore[no-any-return]
+    raise ValueError(f"time {shown(written)}; expected a number, or a date such as 2024-01-31T10:00:00.123")
+
+
+def _parsed(text: str) -> Time:
+    """Return the number in a text, or a date's nanoseconds since 1970; NaN for any other text."""
+    if not text:
+        return None
+    if number := _NUMBER.fullmatch(text):
+        return float(text) if any(number.groups()) else int(text)
+    try:
+        when = datetime.fromisoformat(f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text)
+    except ValueError:
+        return math.nan
+    passed = (when if when.tzinfo else when.replace(tzinfo=UTC)) - datetime(1970, 1, 1, tzinfo=UTC)
+    rest = _NANOSECONDS.search(text)
+    return passed // timedelta(microseconds=1) * 1000 + (int(rest[1].ljust(3, "0")) if rest else 0)
+
+
+def nanoseconds(times: Sequence[Time]) -> list[int | None]:
+    """Return whole numbers. Times with fractions are seconds (as in Python), or parts of seconds if too large."""
+    scale = 1
+    if float in {*map(type, times)}:
+        latest = max(abs(time) for time in times if time is not None)
+        scale = next((scale for scale in (10**9, 10**6, 10**3) if latest * scale < LATEST), 1)
+    return [None if time is None else round(time * scale) for time in times]
+
+
+def find_clock(maps: Sequence[OpMap], others: Mapping[Any, Mapping[int, Any]]) -> Any:
+    """Return the field that holds the times of op maps without :time; None if there is none.
+
+    others: the values of each unknown field, by the position of their op map
+    """
+    clients = {at: op for at, op in enumerate(maps) if not str(op.process).startswith(NEMESIS)}
+    if any(op.time is not None for op in clients.values()):
+        return None
+    for field, values in others.items():
+        # A timestamp that only completions have is the database's, not the recorder's.
+        if _CLOCK.fullmatch(plain(field)) and any(maps[at].type == "invoke" for at in values):
+            return field
+    return next((field for field, values in others.items() if _runs_like_a_clock(clients, values)), None)
+
+
+def _runs_like_a_clock(clients: Mapping[int, OpMap], values: Mapping[int, Any]) -> bool:
+    """Return whether every line has a time that never goes back in its process, and some operation takes time."""
+    latest: dict[Any, float] = {}
+    advances = False
+    for at, op in clients.items():
+        try:
+            time = time_of(values.get(at))
+        except ValueError:
+            return False
+        if time is None or time < (before := latest.get(op.process, time)):
+            return False
+        advances |= op.type != "invoke" and time > before
+        latest[op.process] = time
+    return advances
