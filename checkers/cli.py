@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import re
 import sys
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from importlib import import_module
 from pathlib import Path
 from typing import Any, NoReturn
@@ -21,6 +22,9 @@ from crosswind.checkers.words import count
 EXIT_CODES = {Validity.YES: 0, Validity.NO: 1, Validity.UNKNOWN: 2, Validity.VACUOUS: 3}
 EXIT_BAD_INPUT = 64
 BAD_INPUT = "bad input"
+# What --initial null is parsed to, since None stands for an option that was not given.
+_NULL = object()
+_NULL_AT_FIRST = ("register", "cas-register", "kv", "rw-register")
 _OWN = "module:NAME"
 # The exit code of several files is the first of these that any of them has.
 _WORST_FIRST = (1, EXIT_BAD_INPUT, 2, 3, 0)
@@ -104,13 +108,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--budget",
         type=duration_s,
-        default=30.0,
         metavar="TIME",
         help="CPU time of the search for each file, such as 30s (default), 500ms, 2m",
     )
-    parser.add_argument(
-        "--memory", type=_size_bytes, default=2 * 10**9, metavar="SIZE", help="such as 2GB (default) or 512MB"
-    )
+    parser.add_argument("--memory", type=_size_bytes, metavar="SIZE", help="such as 2GB (default) or 512MB")
     models = parser.add_argument_group("for some models")
     models.add_argument(
         "--initial",
@@ -133,15 +134,23 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="what transactions must satisfy, such as serializable (strict-serializable)",
     )
     models.add_argument(
-        "--at-least-once", action="store_true", help="elements may be delivered more than once"
+        "--at-least-once", action="store_true", default=None, help="elements may be delivered more than once"
     )
     models.add_argument(
-        "--auto-ack", action="store_true", help="a dequeue that crashed may have taken an element for good"
+        "--auto-ack",
+        action="store_true",
+        default=None,
+        help="a dequeue that crashed may have taken an element for good",
     )
     models.add_argument(
-        "--linearizable", action="store_true", help="a read of a set must show every earlier add"
+        "--linearizable",
+        action="store_true",
+        default=None,
+        help="a read of a set must show every earlier add",
     )
-    models.add_argument("--negative-balances", action="store_true", help="accounts may go below zero")
+    models.add_argument(
+        "--negative-balances", action="store_true", default=None, help="accounts may go below zero"
+    )
     width = max(map(len, [*JUDGES, _OWN]))
     listed = "\n".join(f"  {name:<{width}}  {judge.summary}" for name, judge in JUDGES.items())
     parser.epilog = (
@@ -155,16 +164,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda judged: None) -> int:
     """Judge every file, print a line for each, and return the exit code. show: called with each result.
     Raises OptionError."""
-    from crosswind.checkers.judging import OPTIONS, judge_of, refused_options
-
+    prepare(options)
     model = _model(options.model)
-    if refusal := refused_options(judge_of(model), {name: getattr(options, name) for name in OPTIONS}):
-        raise OptionError(refusal)
-    if options.certificate and options.format != "json":
-        raise OptionError("--certificate needs --format json")
+    asked = judge_options(model, options)
     codes = set()
     for path in options.files:
-        judged = _judge_file(path, model, options)
+        judged = _judge_file(path, model, options, asked)
         codes.add(judged.exit_code)
         if options.format == "json":
             print(json.dumps(_as_json(judged, certificate=options.certificate), default=str), flush=True)
@@ -176,26 +181,58 @@ def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda jud
     return worst_code(codes)
 
 
+def prepare(options: argparse.Namespace) -> None:
+    """Check the options of the output, and set the process up for judging. Raises OptionError."""
+    if options.certificate and options.format != "json":
+        raise OptionError("--certificate needs --format json")
+    if "numpy" not in sys.modules:
+        # numpy's OpenBLAS reserves memory for a thread on every core. No checker multiplies matrices.
+        os.environ["OPENBLAS_NUM_THREADS"] = "1"
+
+
+def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, Any]:
+    """Return the given options as arguments of `judging.judge`. Raises OptionError if the model refuses one."""
+    from crosswind.checkers.judging import OPTIONS, judge_of, refused_options
+
+    asked = {name: getattr(options, name) for name in OPTIONS}
+    if refusal := refused_options(judge_of(model), asked):
+        raise OptionError(refusal)
+    if asked["initial"] is _NULL:
+        if not (model in _NULL_AT_FIRST if isinstance(model, str) else model.initial is None):
+            raise OptionError(f"--initial null: {judge_of(model).name} cannot begin as null; give a state")
+        del asked["initial"]
+    asked |= {"budget_s": options.budget, "memory_bytes": options.memory}
+    return {name: value for name, value in asked.items() if value is not None}
+
+
+def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
+    """Add a warning for each option of searches that was given to a model without a search."""
+    from crosswind.checkers.classics import CLASSICS
+
+    given = {
+        "--budget": options.budget,
+        "--memory": options.memory,
+        "--certificate": options.certificate or None,
+    }
+    unused = [flag for flag, value in given.items() if value is not None and verdict.checker in CLASSICS]
+    warnings = (f"{flag} has no effect: {verdict.checker} does not search for an order" for flag in unused)
+    return replace(verdict, warnings=(*verdict.warnings, *warnings))
+
+
 def worst_code(codes: Collection[int]) -> int:
     """Return the exit code of several files."""
     return next(code for code in _WORST_FIRST if code in codes)
 
 
-def _judge_file(path: Path, model: str | Model, options: argparse.Namespace) -> Judged:
+def _judge_file(path: Path, model: str | Model, options: argparse.Namespace, asked: dict[str, Any]) -> Judged:
     from crosswind.checkers.formats.reading import read_history
-    from crosswind.checkers.judging import OPTIONS, judge
+    from crosswind.checkers.judging import judge
 
     began = time.perf_counter()
     history = None
     try:
         history = read_history(path, options.input, options.order)
-        verdict = judge(
-            history,
-            model,
-            budget_s=options.budget,
-            memory_bytes=options.memory,
-            **{name: getattr(options, name) for name in OPTIONS},
-        )
+        verdict = with_unused(judge(history, model, **asked), options)
     except HistoryError as error:
         reason = str(error) if str(error).startswith(str(path)) else f"{path}: {error}"
         return Judged(path, time.perf_counter() - began, reason=reason)
@@ -275,6 +312,7 @@ def _call_in_words(call: Call) -> str:
 
 
 def _as_json(judged: Judged, *, certificate: bool) -> dict[str, Any]:
+    """Return what --format json prints of one file."""
     said: dict[str, Any] = {
         "path": str(judged.path),
         "valid": judged.word,
@@ -282,11 +320,15 @@ def _as_json(judged: Judged, *, certificate: bool) -> dict[str, Any]:
     }
     if judged.verdict is None:
         return said | {"error": judged.reason}
-    verdict = judged.verdict
+    return said | {"operations": judged.operations} | verdict_json(judged.verdict, certificate=certificate)
+
+
+def verdict_json(verdict: Verdict, *, certificate: bool) -> dict[str, Any]:
+    """Return a verdict as JSON values."""
+    said: dict[str, Any] = {"valid": verdict.valid.value}
     if certificate:
         said["certificate"] = verdict.certificate or verdict.evidence.get("certificate")
     return said | {
-        "operations": judged.operations,
         "checker": verdict.checker,
         "summary": verdict.summary,
         "warnings": list(verdict.warnings),
@@ -321,6 +363,6 @@ def _json(text: str) -> Any:
     if text == "unknown":
         return UNKNOWN
     try:
-        return parse(text)
+        return _NULL if text.strip() == "null" else parse(text)
     except ValueError as error:
         raise argparse.ArgumentTypeError(f"{text!r} is not JSON ({error})") from None

@@ -8,6 +8,7 @@ from typing import Any
 from crosswind.checkers import CHECKERS, OF_THE_SIMULATOR, RUN_CHECKERS, Checker
 from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.judging import judge as judge_as
+from crosswind.checkers.judging import judge_of
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.nemesis import NEMESES
 from crosswind.reports.record import RecordError, Run
@@ -21,11 +22,12 @@ OF_ANY_SYSTEM = ("coverage", "progress", "exits")
 OF_THE_ORCHESTRATOR = ("committed-log", "at-most-once")
 
 
-def judge(run: Run, crash: str | None = None) -> list[Verdict]:
+def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     """One verdict a checker, in the registry's order. A run that crashed is never green, whatever its history
     shows; a history that cannot be read is unknown; a checker that raises is unknown, with its reason.
 
-    Raises RecordError for a run whose workload or nemeses are not known here."""
+    options: those of checkers.judging.judge for the workload's model, in place of the run's own
+    Raises RecordError for a run whose workload or nemeses are not known here, or that the options do not fit."""
     crash = crash or _crash_of(run.meta)
     own, of_nemeses = _workload(run).checkers, _checkers_of_nemeses(run)
     if run.meta["plan"].get("system", ORCHESTRATOR) == ORCHESTRATOR:
@@ -37,18 +39,39 @@ def judge(run: Run, crash: str | None = None) -> list[Verdict]:
         if run.history.facts.get("workers") == []:  # a swarm's cluster need not have any
             names.pop("workers", None)
     verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
-    if model := _workload(run).model:
-        options = {"consistency": run.meta["plan"].get("consistency"), **_workload(run).model_options}
-        verdicts.append(_check(model, partial(judge_as, model=model, **options), run.history))
+    if model := model_of(run):
+        checker = partial(judge_as, model=model, **_model_options(run, model, options))
+        try:
+            verdicts.append(_check(model, checker, run.history, refuses=bool(options)))
+        except HistoryError as error:
+            raise RecordError(f"{run.path}: {error}") from None
+    elif options:
+        raise RecordError(f"{run.path}: its workload takes no {', '.join(options)}")
     if crash is not None:
         verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
     return verdicts
 
 
-def _check(name: str, checker: Checker, history: History) -> Verdict:
+def model_of(run: Run) -> str | None:
+    """Return the model that judges the run's workload; None if only checkers do. Raises RecordError."""
+    return _workload(run).model
+
+
+def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any]:
+    options = {"consistency": run.meta["plan"].get("consistency"), **_workload(run).model_options, **given}
+    redelivers = given.get("at_least_once") or run.history.facts.get("delivery") == "at-least-once"
+    if redelivers and "at_least_once" in judge_of(model).options:
+        # Such a delivery excuses no loss, unless the user asks for that too.
+        options |= {"at_least_once": True} if given.get("auto_ack") else {"delivery": "at-least-once"}
+    return options
+
+
+def _check(name: str, checker: Checker, history: History, *, refuses: bool = False) -> Verdict:
     try:
         return checker(history)
     except HistoryError as error:
+        if refuses:
+            raise
         return Verdict(name, Validity.UNKNOWN, f"the evidence cannot be read: {error}")
     except Exception as error:  # a judge that fails has not judged, but the others still can
         return Verdict(name, Validity.UNKNOWN, f"the checker itself failed: {type(error).__name__}: {error}")

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import argparse
+import json
 import shlex
 import sys
+import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from crosswind.checkers import cli as files
 from crosswind.checkers.cli import Judged, OptionError
+from crosswind.checkers.judging import OPTIONS
 from crosswind.checkers.verdict import worst
 from crosswind.harness.commands import pasteable
 from crosswind.reports.record import RecordError, Run, load
@@ -31,25 +34,69 @@ def run(options: argparse.Namespace) -> int:
         raise OptionError(f"--html: expected one file to judge, not {len(options.files)}")
     if options.model is not None:
         return files.run(options, lambda judged: _report_file(judged, options))
-    # Imported here: they load all workloads, nemeses and numpy, which a plain history does not need.
-    from crosswind.harness.judge import judge
+    files.prepare(options)
+    return files.worst_code([_judge_run(path, options) for path in options.files])
+
+
+def _judge_run(path: Path, options: argparse.Namespace) -> int:
+    """Judge a run directory, leave it as it is, and return the exit code."""
+    # Imported here: it loads all workloads, nemeses and numpy, which a plain history does not need.
+    from crosswind.harness.judge import judge, model_of
+
+    began = time.perf_counter()
+    try:
+        saved = load(path)
+        verdicts = judge(saved, **_run_options(model_of(saved), options))
+    except (RecordError, OptionError) as error:
+        hint = "" if path.is_dir() else "; to judge a history file, name its data type with --model"
+        reason = f"{path}: {error}" if isinstance(error, OptionError) else f"{error}{hint}"
+        if options.format == "json":
+            print(json.dumps({"path": str(path), "valid": files.BAD_INPUT, "error": reason}))
+        else:
+            print(f"crosswind: {files.printable(reason)}", file=sys.stderr)
+        return files.EXIT_BAD_INPUT
+    judged = Run(path, saved.meta, saved.history, tuple(files.with_unused(one, options) for one in verdicts))
+    if options.format == "json":
+        _print_json(judged, time.perf_counter() - began, certificate=options.certificate)
+    else:
+        _print_text(judged, options)
+    if options.html is not None:
+        _write(judged, options.html)
+    return files.EXIT_CODES[worst(verdicts)]
+
+
+def _run_options(model: str | None, options: argparse.Namespace) -> dict[str, Any]:
+    """Return the options for the model of a run's workload. Raises OptionError for one without effect."""
+    unused = {"input": "--input", "order": "--order"}
+    if not model:
+        unused |= OPTIONS | {"budget": "--budget", "memory": "--memory"}
+    for name, flag in unused.items():
+        if getattr(options, name) is not None:
+            raise OptionError(
+                f"this run's checkers do not take {flag}; omit it, or judge the history alone with --model"
+            )
+    return files.judge_options(model, options) if model else {}
+
+
+def _print_json(judged: Run, seconds: float, *, certificate: bool) -> None:
+    whole = {"path": str(judged.path), "valid": worst(judged.verdicts).value, "seconds": round(seconds, 6)}
+    verdicts = [files.verdict_json(verdict, certificate=certificate) for verdict in judged.verdicts]
+    print(json.dumps(whole | {"verdicts": verdicts}, default=str))
+
+
+def _print_text(judged: Run, options: argparse.Namespace) -> None:
     from crosswind.reports.text import verdict_lines
 
-    codes = []
-    for path in options.files:
-        try:
-            saved = load(path)
-            verdicts = judge(saved)
-        except RecordError as error:
-            hint = "" if path.is_dir() else "; to judge a history file, name its data type with --model"
-            print(f"crosswind: {error}{hint}", file=sys.stderr)
-            codes.append(files.EXIT_BAD_INPUT)
-            continue
-        print(f"{path}\n{verdict_lines(verdicts)}" if len(options.files) > 1 else verdict_lines(verdicts))
-        codes.append(files.EXIT_CODES[worst(verdicts)])
-        if options.html is not None:
-            _write(Run(path, saved.meta, saved.history, tuple(verdicts)), options.html)
-    return files.worst_code(codes)
+    if len(options.files) > 1:
+        print(judged.path)
+    print(verdict_lines(judged.verdicts))
+    for verdict in judged.verdicts:
+        lines = [f"  warning: {warning}" for warning in verdict.warnings]
+        if options.explain and verdict.anomalies:
+            names_ops = any(anomaly.ops for anomaly in verdict.anomalies)
+            lines += files.explanation(verdict, judged.history if names_ops else None)
+        if lines:
+            print(f"{verdict.checker}:", *map(files.printable, lines), sep="\n")
 
 
 def _report_file(judged: Judged, options: argparse.Namespace) -> None:

@@ -67,7 +67,9 @@ def read_json(text: str, path: Path, order: Order | None = None) -> History:
     if text.lstrip().startswith("["):
         records = parse_file(text, path)
         return history_of(
-            _shallow(records, text, path), lambda number: place(path, text, _element(text, number)), order=order
+            _shallow(records, text, path),
+            lambda number: place(path, text, _element(text, number)),
+            order=order,
         )
     return history_of(_lines(text, path), lambda number: f"{path}:{number}:1", order=order)
 

@@ -39,7 +39,7 @@ WHOLE = {
     "white space": b" \n\t\n",
     "prose": b"# A heading\n\nand text\n",
     "a number": b"12",
-    "UTF-16": "{:process 0 :type :invoke :f :read}".encode("utf-16"),
+    "UTF-16 cut short": "{:process 0 :type :invoke :f :read}".encode("utf-16")[:-1],
     "bytes": bytes(range(256)),
     "open brackets": b"[" * 1_000_000,
     "open braces": b"{" * 1_000_000,

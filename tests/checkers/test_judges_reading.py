@@ -260,8 +260,8 @@ def test_the_first_characters_of_a_file(tmp_path: Path) -> None:
     for raw, complaint in (
         (b"\0" + EDN.encode(), ":1:1: not a text file: it holds NUL characters"),
         (EDN.encode() + b"\n \xff", ":2:2: not text in UTF-8"),
-        (EDN.encode("utf-16-le").join((b"\xff\xfe", b"")), ": text in UTF-16; expected UTF-8"),
-        (EDN.encode("utf-16-be").join((b"\xfe\xff", b"")), ": text in UTF-16; expected UTF-8"),
+        (EDN.encode("utf-16-le").join((b"\xff\xfe", b"x")), f":1:{len(EDN) + 1}: not text in UTF-16"),
+        (EDN.encode("utf-16-be").join((b"\xfe\xff", b"x")), f":1:{len(EDN) + 1}: not text in UTF-16"),
         (b"", ": an empty file"),
         (gzip.compress(EDN.encode())[:-1], ": not a whole gzip file"),
         (gzip.compress(EDN.encode())[:10] + b"\xff" * 20, ": not a whole gzip file"),

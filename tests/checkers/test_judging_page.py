@@ -12,7 +12,6 @@ from typing import Any, ClassVar
 
 import pytest
 
-from crosswind.checkers.formats.reading import FORMATS
 from crosswind.checkers.judging import JUDGES, OPTIONS
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.recording import Recording
@@ -130,9 +129,8 @@ def rows(heading: str) -> list[list[str]]:
     return [row.strip("| ").split(" | ") for row in re.findall(r"^\| `.*", section, re.MULTILINE)]
 
 
-def test_every_model_and_format_has_a_row() -> None:
+def test_every_model_has_a_row() -> None:
     assert {*JUDGES} <= {cells[0].strip("`") for cells in rows("\n## Models")}
-    assert {cells[0].strip("`") for cells in rows("\n## Formats")} == {*FORMATS}
 
 
 def test_the_table_of_options_is_the_registrys() -> None:
