@@ -34,11 +34,12 @@ from crosswind.checkers.beginnings import BEGINNINGS, begun, expect_keys, keys_o
 from crosswind.checkers.classics import CLASSICS, Classic
 from crosswind.checkers.classics.calls import identity
 from crosswind.checkers.history import Call, History, HistoryError, Op, in_order
-from crosswind.checkers.linear.objects import is_keyed
+from crosswind.checkers.linear.objects import DELETE, is_keyed
 from crosswind.checkers.linear.operations import UNKNOWN, Limits, Model
 from crosswind.checkers.linearizability import linearizable
+from crosswind.checkers.lookalikes import lookalikes
 from crosswind.checkers.models import LINEAR_MODELS
-from crosswind.checkers.nil_reads import after_writes, is_recorded
+from crosswind.checkers.nil_reads import after_writes, is_recorded, with_absences_read, with_nil_recorded
 from crosswind.checkers.preparing import (
     by_key,
     expect_known,
@@ -162,7 +163,7 @@ def _is_given(name: str, value: Any) -> bool:
 def _judged(judged: Judge, history: History, request: Request) -> Verdict:
     """Judge a history in the order it has."""
     plain = without_versions(history) if judged.name in ("register", "cas-register") else history
-    complete, left_open = with_arguments(plain, judged.commands)
+    complete, left_open = with_arguments(with_nil_recorded(plain), judged.commands)
     try:
         verdict = judged.judge(complete, request)
     except MemoryError:
@@ -181,6 +182,7 @@ def _judged(judged: Judge, history: History, request: Request) -> Verdict:
             verdict = _instead(verdict, Validity.UNKNOWN, untold + explains)
     elif verdict.valid is Validity.NO:
         is_asked = any("--initial" in anomaly.message for anomaly in verdict.anomalies)
+        warnings += lookalikes(complete)
         warnings += _other_readings(judged, complete, request, is_asked=is_asked)
     elif verdict.valid is Validity.YES and not any(
         judged.observes(complete, call) for call in complete.calls()
@@ -192,6 +194,7 @@ def _judged(judged: Judge, history: History, request: Request) -> Verdict:
         )
     if verdict.valid is not Validity.NO:
         warnings += after_writes(complete)
+        warnings += _absences(judged, complete, request)
     evidence = verdict.evidence | ({"under_faults": figures} if figures else {})
     return replace(verdict, evidence=evidence, warnings=(*verdict.warnings, *warnings))
 
@@ -252,6 +255,19 @@ def _other_readings(judged: Judge, history: History, request: Request, *, is_ask
         if judged.judge(history, begun_so).valid is Validity.YES:
             state = shlex.quote(json.dumps(initial, separators=(",", ":")))
             yield f"the history may start from another state: with --initial {state} the verdict is yes"
+
+
+def _absences(judged: Judge, history: History, request: Request) -> Iterator[str]:
+    """Yield a warning if an error says that a key did not exist when it must have."""
+    if judged.name not in ("register", "cas-register", "kv") or not any(op.error for op in history.ops):
+        return
+    keyed = is_keyed(LINEAR_MODELS[judged.name], list(history.calls()), request.options.get("keyed"))
+    read = with_absences_read(history, keyed=keyed)
+    if read is not None and (verdict := judged.judge(read, request)).valid is Validity.NO:
+        yield (
+            "a write may be lost: operations that failed because their key did not exist were left out, and as"
+            f" reads of nil they make the verdict no ({verdict.summary})"
+        )
 
 
 def _instead(verdict: Verdict, valid: Validity, summary: str) -> Verdict:
@@ -324,7 +340,7 @@ def _of_objects(model: Model) -> Judge:
         if f in ("read", "get"):
             return is_recorded(history, done.value)
         if model.functions:
-            return f not in _SILENT or model.name == "fetch-add"
+            return f not in (*_SILENT, DELETE) or model.name == "fetch-add"
         return f in model.reads or done.value != call.invoke.value
 
     # A state that names a process cannot be that of the beginning.
@@ -368,6 +384,9 @@ def _classic(classic: Classic, history: History, request: Request) -> Verdict:
     return _together(classic.name, [(key, classic.judge(one, **options)) for key, one in objects])
 
 
+_FEW_WARNINGS = 5
+
+
 def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
     """Return the verdict on independent objects. Those that show nothing count only if no other object
     does."""
@@ -385,6 +404,11 @@ def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
         summary += f"; of {shown(key)}: {first.summary}"
     evidence = {"objects": len(verdicts), "vacuous_objects": len(verdicts) - len(found)}
     warnings = tuple(f"{shown(key)}: {warning}" for key, verdict in verdicts for warning in verdict.warnings)
+    idle = [f"{shown(key)}: {one.summary}" for key, one in verdicts if one.valid is Validity.VACUOUS]
+    if warnings[_FEW_WARNINGS:]:
+        warnings = (*warnings[:_FEW_WARNINGS], f"and {count(len(warnings) - _FEW_WARNINGS, 'more warning')}")
+    if idle and valid is Validity.YES:
+        warnings += (f"the verdict says nothing about {count(len(idle), 'object')}, such as {idle[0]}",)
     return Verdict(name, valid, summary, tuple(anomalies[:ANOMALIES_NAMED]), evidence, warnings=warnings)
 
 

@@ -91,7 +91,9 @@ def linearizable(
     wrong = [key for key, (decision, reason) in judged.items() if not reason and _is(decision, Validity.NO)]
     if len(wrong) > _CORES:  # the contradictions that showed first are explained: a report begins with them
         each_s = min(_SORT_S, limits.left_s() / 4) / len(wrong)
-        wrong.sort(key=lambda key: _showed_at(models[key], found[key], judged[key][0], Limits.of(each_s)))
+        wrong.sort(
+            key=lambda key: _showed_at(models[key], found[key], judged[key][0], Limits.of(each_s), by_index)
+        )
     failed = failed_writes(model, calls, keyed) if wrong else {}
     anomalies: list[Anomaly] = []
     judged_again: Counter[str] = Counter()
@@ -190,8 +192,15 @@ def _core(
     return Core(tuple(decision.culprits), False, "", "no order explains its operations", decision.kind)
 
 
-def _showed_at(model: Model, operations: Sequence[Operation], decision: Decision, limits: Limits) -> int:
-    return showed_at(model, operations, lambda part: decide(model, part, limits), decision.culprits, limits)
+def _showed_at(
+    model: Model, operations: Sequence[Operation], decision: Decision, limits: Limits, calls: dict[int, Call]
+) -> float:
+    """Return the time at which an object's operations became invalid."""
+    rank = showed_at(model, operations, lambda part: decide(model, part, limits), decision.culprits, limits)
+    done = next(
+        (calls[op.index].completion for op in operations if op.returned == rank and not op.crashed), None
+    )
+    return float("inf") if done is None else done.time_ns
 
 
 def _anomaly(
@@ -263,7 +272,9 @@ def _altered_writes(found: dict[Hashable, list[Operation]]) -> list[Operation]:
         op
         for ops in found.values()
         for op in ops
-        if op.f in ("write", "put", "cas") and not op.crashed and type(op.result) is type(op.argument)
+        if op.f in ("write", "put", "cas")
+        and not (op.crashed or op.called)
+        and type(op.result) is type(op.argument)
     ]
     altered = [op for op in answered if op.result != op.argument]
     if 1 < len(altered) > len(answered) / 2:

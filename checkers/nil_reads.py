@@ -1,20 +1,58 @@
 """Reads of nil. Clients of Jepsen may record nil because they left the value out, or because nothing was there.
 
 Files do not tell which, so such a read is taken to say nothing (formats/jepsen.py). That can hide a lost write.
+So can an operation that failed because its key did not exist, since failed operations are left out.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 from typing import Any
 
 from crosswind.checkers.classics.calls import identity, named, precedes
 from crosswind.checkers.history import Call, History, Op
+from crosswind.checkers.linear.objects import has_deletes
 from crosswind.checkers.preparing import is_nil, is_pair
 from crosswind.checkers.words import count
 
 _READS = frozenset({"read", "get"})
-_WRITES = frozenset({"write", "put", "cas", "append", "add", "fetch-add"})
+_WRITES = frozenset(
+    {"write", "put", "cas", "append", "add", "broadcast", "increment", "decrement", "fetch-add", "transfer"}
+)
+_ABSENT = re.compile(
+    r"key.?(?:does.?n.?t.?exist|not.?found)|no.?such.?key|^\W*(?:not.?found|no.?node(?:error)?\W*$)",
+    re.IGNORECASE,
+)
+
+
+def with_nil_recorded(history: History) -> History:
+    """Return the history with nil as an ordinary answer if keys are deleted in it."""
+    if history.facts.get("nil_reads") != "unrecorded" or not has_deletes(history.calls()):
+        return history
+    return replace(history, facts=history.facts | {"nil_reads": None})
+
+
+def with_absences_read(history: History, *, keyed: bool) -> History | None:
+    """Return a history of registers in which each read or cas that failed for want of its key is a read of nil.
+    None if there is no such operation."""
+    changed: dict[int, Op] = {}
+    unrecorded: set[int] = set()
+    for call in history.calls():
+        invoke, done = call.invoke, call.completion
+        if done is None:
+            continue
+        if done.type == "fail" and invoke.f in (*_READS, "cas") and _ABSENT.search(done.error or ""):
+            f, nil = "read" if invoke.f == "cas" else invoke.f, [invoke.value[0], None] if keyed else None
+            changed[invoke.index] = replace(invoke, f=f, value=nil)
+            changed[done.index] = replace(done, type="ok", f=f, value=nil, error=None)
+        elif invoke.f in _READS and not is_recorded(history, done.value):
+            unrecorded |= {invoke.index, done.index}
+    if not changed:
+        return None
+    ops = [changed.get(op.index, op) for op in history.ops if op.index not in unrecorded]
+    return replace(history, ops=ops, facts=history.facts | {"nil_reads": None})
 
 
 def is_recorded(history: History, read: Any) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any, cast
 
@@ -12,12 +13,15 @@ from crosswind.checkers.words import listed, literal, shown
 
 # The one object of a history whose values carry no key.
 ALONE = None
+# To registers and keys, a write of nil.
+DELETE = "delete"
 _LOCK = {"lock": "acquire", "unlock": "release"}
 # Jepsen's causal test reads its registers at first with a name of its own.
-_REGISTER = {"get": "read", "put": "write", "read-init": "read"}
+_REGISTER = {"get": "read", "put": "write", "read-init": "read", DELETE: "write"}
 _ALIASES: dict[str, dict[str, str]] = {
     "register": _REGISTER,
     "cas-register": _REGISTER,
+    "kv": {DELETE: "put"},
     "counter": dict.fromkeys(("increment", "decrement"), "add"),
     "fetch-add": {"add": "fetch-add", "fetch-and-add": "fetch-add"},
     "mutex": _LOCK,
@@ -48,16 +52,22 @@ def objects(
     keyed = is_keyed(model, calls, keyed)
     if model.name in _LOCKS:
         _expect_one_name(model, calls, keyed)
-    ranks = _ranks(calls)
+    split = [_split(call, keyed) for call in calls]
+    ranks = _ranks(calls, (key for key, _, _ in split))
     found: dict[Hashable, list[Operation]] = {}
-    for call in calls:
-        key, invoked, completed = _split(call, keyed)
+    nil_is_unrecorded = nil_is_unrecorded and not has_deletes(calls)
+    for call, (key, invoked, completed) in zip(calls, split, strict=True):
         operation = _operation(model, call, invoked, completed, ranks)
         unrecorded = nil_is_unrecorded and operation is not None and operation.result is None
         if operation is None or (operation.f in model.reads and (operation.crashed or unrecorded)):
             continue
         found.setdefault(key, []).append(operation)
     return found
+
+
+def has_deletes(calls: Iterable[Call]) -> bool:
+    """Return whether keys are deleted. A read of nil then found nothing, whatever the file's format."""
+    return any(call.invoke.f == DELETE for call in calls)
 
 
 def is_keyed(model: Model, calls: Sequence[Call], keyed: bool | None) -> bool:
@@ -102,14 +112,16 @@ def _is_pair(value: Any) -> bool:
     return isinstance(value, (list, tuple)) and len(value) == 2
 
 
-def _ranks(calls: Iterable[Call]) -> Mapping[int, int]:
-    """Return each operation's place in the history's order, by index."""
-    ops: list[Op] = []
-    for call in calls:
+def _ranks(calls: Iterable[Call], keys: Iterable[Hashable]) -> Mapping[int, int]:
+    """Return each operation's place in the order of its own object, by index. Some algorithms walk through all
+    ranks, so ranks of the whole history would make each object cost as much as all."""
+    of_key: defaultdict[Hashable, list[Op]] = defaultdict(list)
+    for call, key in zip(calls, keys, strict=True):
+        ops = of_key[key]
         ops.append(call.invoke)
         if call.completion is not None and call.completion.type != "info":
             ops.append(call.completion)
-    return {op.index: rank for rank, op in enumerate(sorted(ops, key=order))}
+    return {op.index: rank for ops in of_key.values() for rank, op in enumerate(sorted(ops, key=order))}
 
 
 def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
@@ -147,17 +159,28 @@ def failed_writes(
     return found
 
 
+def _function(model: Model, op: Op) -> str:
+    """Return the model's name for an operation. Raises HistoryError if it has none."""
+    f = _ALIASES.get(model.name, {}).get(op.f, op.f)
+    if model.functions and f not in model.functions:
+        known = model.functions - {"miss"} | {DELETE}.intersection(_ALIASES.get(model.name, ()))
+        raise HistoryError(
+            f"op {op.index}: {model.name} knows no operation {op.f}; it knows {listed(sorted(known))}"
+        )
+    return f
+
+
 def _operation(
     model: Model, call: Call, invoked: Any, completed: Any, ranks: Mapping[int, int]
 ) -> Operation | None:
     """Return None for a call that failed, and so did not happen."""
     op, completion = call.invoke, call.completion
-    f = _ALIASES.get(model.name, {}).get(op.f, op.f)
-    if model.functions and f not in model.functions:
-        raise HistoryError(
-            f"op {op.index}: {model.name} knows no operation {op.f}; it knows"
-            f" {listed(sorted(model.functions - {'miss'}))}"
-        )
+    f = _function(model, op)
+    deletes = op.f == DELETE != f
+    if deletes:
+        if invoked not in (None, ""):
+            raise HistoryError(f"op {op.index}: delete of {literal(invoked)}; expected nil, or [key, nil]")
+        invoked = completed = None
     if call.type == "fail":
         assert completion is not None  # or it would be an info
         if f == "cas" and completion.error == _MISMATCH:
@@ -196,6 +219,7 @@ def _operation(
         op.process if isinstance(op.process, int) else 0,
         returned.index if returned is not None else None,
         returned.witness if returned is not None else None,
+        DELETE if deletes else "",
     )
 
 

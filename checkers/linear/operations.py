@@ -34,11 +34,12 @@ class Operation:
 
     argument: what it was invoked with, without the object's key
     result:   what an acknowledged call returned, without the key; UNKNOWN if it crashed
-    invoked:  the rank of its invocation in the history's order; ranks are unique over invocations and
+    invoked:  the rank of its invocation in its object's history; ranks are unique over invocations and
               returns, so a precedes b exactly when a.returned < b.invoked
     returned: the rank of its return, or NEVER: it stays concurrent with everything after its invocation
     index:    the invocation's Op.index;  completed: the completion's, if there is one
     witness:  the log index it took, if it reported one
+    called:   its name in the history, where f would mislead a reader
     """
 
     f: str
@@ -50,6 +51,7 @@ class Operation:
     process: int = 0
     completed: int | None = None
     witness: int | None = None
+    called: str = ""
 
     @property
     def crashed(self) -> bool:

@@ -169,7 +169,8 @@ def _stale(values: Values, observer: Operation, makers: list[Operation]) -> Iter
     text = f"{did(observer)}, but {by(later)} completed before it started"
     if makers:
         each = named(makers[0]) if len(makers) == 1 else f"each of {all_named(makers)}"
-        text += f", and {each} completed before {later.f} #{later.index} started, so {said(value)} was gone"
+        f = later.called or later.f
+        text += f", and {each} completed before {f} #{later.index} started, so {said(value)} was gone"
     elif value is not None:
         text += f", and no write of {said(value)} had started"
     yield Told(_kind(observer, "stale-read"), text)

@@ -79,7 +79,7 @@ def _named(op: Operation, about: list[str]) -> str:
         about = [f"from {said(op.argument[0])} to {said(op.argument[1])}", *about]
     elif op.argument is not None:
         about = [f"value {said(op.argument)}", *about]
-    f = "cas" if op.f == "miss" else op.f
+    f = "cas" if op.f == "miss" else op.called or op.f
     # What is below 0 stands for the initial state (beginnings.begun).
     name = f"{f} #{op.index}" if op.index >= 0 else f"the initial {f}"
     return f"{name} ({', '.join(about)})" if about else name
@@ -95,7 +95,7 @@ def did(op: Operation) -> str:
         return f"{by(op)} succeeded"
     if op.f in ("fetch-add", "contains") and isinstance(op.result, tuple):
         return f"{by(op)} returned {said(op.result[1])}"
-    silent = op.f in ("acquire", "release") or op.argument is not None
+    silent = op.f in ("acquire", "release") or op.called or op.argument is not None
     if silent and op.result in (None, op.argument):
         return f"{by(op)} completed"
     return f"{by(op)} returned {said(op.result)}"
