@@ -100,6 +100,8 @@ def without_reentry(history: History) -> History:
     held: dict[Hashable, tuple[Any, int]] = {}
     gone: set[int] = set()
     for call in history.calls():
+        if call.completion is not None and _last(call.completion.value) is False:
+            continue  # it was refused
         lock = call.invoke.process, identity(call.invoke.value[0]) if is_pair(call.invoke.value) else None
         token, again = held.get(lock, (None, 0))
         if call.invoke.f in ("acquire", "lock") and call.completion is not None and call.type == "ok":

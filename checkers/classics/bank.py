@@ -13,7 +13,7 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Any
 
-from crosswind.checkers.classics.calls import acknowledged, is_recorded, named, number
+from crosswind.checkers.classics.calls import acknowledged, is_recorded, named, number, precedes
 from crosswind.checkers.history import Call, History, HistoryError, Op
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
@@ -64,7 +64,9 @@ def bank(
                 else []
             ),
             *([] if moved else ["no transfer can have happened"]),
+            *(["no read shows an account"] if reads and not any(read.balances for read in reads) else []),
         ],
+        warnings=_unmoved(reads, moved),
         evidence={
             "total": books.total if isinstance(books.total, int) else _shown(books.total),
             "accounts": sorted(books.accounts),
@@ -178,6 +180,18 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
     else:
         return None
     return Anomaly(kind, f"{named(op)} (process {op.process}) {message}", ops, time_ns=op.time_ns)
+
+
+def _unmoved(reads: list[_Read], moved: list[Call]) -> list[str]:
+    """Return a warning if no read shows the effect of a transfer: a bank that drops them all keeps its sum."""
+    if not reads or any(read.balances != reads[0].balances for read in reads):
+        return []
+    between = sum(
+        precedes(reads[0].invoke, invoke) and precedes(done, reads[-1].invoke)
+        for invoke, done in acknowledged(moved, "transfer")
+    )
+    told = f"all reads show the same balances, despite {count(between, 'acknowledged transfer')} between them"
+    return [told] if between else []
 
 
 def _some(names: list[str]) -> str:

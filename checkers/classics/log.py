@@ -20,7 +20,8 @@ records are in their logs.
   unexpected  a record that no send brought, or one that is recorded as failed, or polled before it was sent
 
 Offsets may have gaps, since transactions take offsets, too. What is above the highest polled offset may not
-have been polled yet: the evidence counts it as `unpolled`.
+have been polled yet: the evidence counts it as `unpolled`, and the verdict warns. A record whose offset the client
+did not learn is below all that were sent after its acknowledgement.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ def log(history: History, *, at_least_once: bool = False) -> Verdict:
     subscribed: set[Any] = set()
     for call in sorted(history.calls(), key=lambda call: order(call.completion or call.invoke)):
         process = call.invoke.process
-        if call.invoke.f in _MOVES:
+        if call.invoke.f in _MOVES and call.type != "fail":
             (subscribed.add if call.invoke.f == "subscribe" else subscribed.discard)(process)
             positions.pop(process, None)
         for poll in _polls(call):
@@ -81,11 +82,20 @@ def log(history: History, *, at_least_once: bool = False) -> Verdict:
                 missing += 1
             else:
                 anomalies.append(one.lost(name, offset, highest, polled[highest]))
+        overtaken = list(one.overtaken())
+        if crashed:
+            missing += len(overtaken)
+        else:
+            anomalies += overtaken
         anomalies += one.sent_back(repeats=at_least_once)
         anomalies += one.conflicts(repeats=at_least_once)
         anomalies += one.skipped(polled)
     seen = sum(len(one.polled) for one in logs.values())
     sent = sum(len(one.done) for one in logs.values())
+    unpolled = sum(one.unpolled() for one in logs.values())
+    tail = (
+        f"no poll got as far as {count(unpolled, 'stored record')}, so a loss would not show; poll to the end"
+    )
     return conclude(
         NAME,
         f"{count(seen, 'record')} of {count(len(logs), 'log')} polled, in order and without gaps",
@@ -103,8 +113,9 @@ def log(history: History, *, at_least_once: bool = False) -> Verdict:
             "logs": len(logs),
             "acknowledged": sent,
             "polled": seen,
-            "unpolled": sum(one.unpolled() for one in logs.values()),
+            "unpolled": unpolled,
         },
+        warnings=[tail] if unpolled and seen and not (anomalies or missing) else [],
     )
 
 
@@ -144,12 +155,13 @@ class _Log:
         repeats: bool,
     ) -> Iterator[Anomaly]:
         op, key = call.invoke, str(self.key)
-        for offset, value in records:
+        for at, (offset, value) in enumerate(records):
             name = identity(value)
             self.shown[name] = value
             self.at[offset].setdefault(name, op)
             last, before = position.get(key, (offset - 1, op))
-            if offset <= last and not repeats:
+            # A poll may start further back. Within a poll, only a record that was delivered can come again.
+            if offset <= last and not (repeats and (at == 0 or name in self.polled)):
                 after = f"offset {last}" + ("" if before is op else f", which {named(before)} had returned")
                 yield self._anomaly(
                     "reordered", f"{named(op)} returned offset {offset} after {after}", before, op
@@ -178,6 +190,24 @@ class _Log:
         for name, offset in self.stored.items():
             if name not in self.polled and offset is not None and offset <= highest:
                 yield name, offset
+
+    def overtaken(self) -> Iterator[Anomaly]:
+        """Yield the records of unknown offset that no poll returned, though one returned a record sent later."""
+        last = max(
+            (name for name in self.polled if name in self.sent),
+            key=lambda name: order(self.sent[name]),
+            default=None,
+        )
+        if last is None:
+            return
+        later, poll = self.sent[last], self.polled[last]
+        for name, done in self.done.items():
+            if self.stored[name] is None and name not in self.polled and precedes(done, later):
+                message = (
+                    f"{named(self.sent[name])} of {self.shown[name]!r} was acknowledged before {named(later)} began,"
+                    f" but no successful poll returned it, though {named(poll)} returned the later record"
+                )
+                yield self._anomaly("lost", message, self.sent[name], later, poll)
 
     def passed(self) -> Callable[[int], bool]:
         """Return a function that tells whether a process polled what is before an offset, and next what is

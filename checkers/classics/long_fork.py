@@ -54,6 +54,11 @@ def long_fork(history: History) -> Verdict:
     forks += [
         _unexpected(read, seen, refused.get(seen)) for read in reads for seen in read.seen.items() - written
     ]
+    vacuous = []
+    if not judged:
+        vacuous.append("no two reads of the same keys were answered")
+    elif not any(read.seen for members in judged.values() for read in members):
+        vacuous.append("no read of a group of keys saw a write")
     return conclude(
         NAME,
         f"{count(sum(map(len, judged.values())), 'read')} of {count(len(judged), 'group')} of keys; each group's"
@@ -62,7 +67,7 @@ def long_fork(history: History) -> Verdict:
         unknown=[f"reads of {count(len(changed), 'key')} with several writes cannot be compared"]
         if changed
         else [],
-        vacuous=[] if judged else ["no two reads of the same keys were answered"],
+        vacuous=vacuous,
         evidence={
             "reads": len(reads),
             "groups": len(groups),
