@@ -112,7 +112,7 @@ class Supervisor:
         return {"real": texts(doors.real), "public": texts(doors.public)}
 
     def _members(self) -> dict[int, str]:
-        return {pid: name for name in self.processes.groups().values() for pid in self.processes.pids(name)}
+        return self.processes.members()
 
     async def bypasses(self) -> dict[str, Any]:
         """Result: {"said": [a sentence for each way around the links that was seen]}."""

@@ -103,3 +103,24 @@ def test_with_nothing_measured_there_is_no_proof() -> None:
     begun = wait(LATENCY.inject(cluster, slow("all")))
     assert not begun.took_effect
     assert "no round trip could be measured" in begun.summary
+
+
+@pytest.mark.parametrize(
+    ("at_the_end", "proven"),
+    [
+        ({"delayed_bytes": 0}, False),
+        ({"delayed_bytes": 9}, True),
+        ({"delayed_bytes": 9, "doubt": "UDP"}, False),
+    ],
+)
+def test_a_longer_round_trip_needs_delayed_bytes_of_the_system(at_the_end, proven):
+    class Counting(FakeCluster):
+        async def delay(self, *how):
+            return {link: of | {"delayed_bytes": 0} for link, of in (await super().delay(*how)).items()}
+
+        async def undelay(self, links):
+            return {link: of | at_the_end for link, of in (await super().undelay(links)).items()}
+
+    cluster = Counting()
+    assert not wait(LATENCY.inject(cluster, slow("all"))).took_effect
+    assert wait(LATENCY.heal(cluster, slow("all"))).took_effect is proven
