@@ -105,7 +105,7 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
 MOST_PICTURES = 5
 # The kinds of bars in the cluster's lanes.
 LEGEND = (
-    *((role, role) for role in ("leader", "candidate", "follower", "down", "paused", "fault")),
+    *((role, role) for role in ("leader", "candidate", "follower", "up", "down", "paused", "fault")),
     ("fault unproven", "fault without proof"),
     ("touched", "node hit by a fault"),
     ("worker online", "worker online"),
