@@ -207,13 +207,20 @@ def connect(address: Address) -> http.client.HTTPConnection:
 
 
 def post(connection: http.client.HTTPConnection, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    """Send one request. Only the HTTP status marks an error in every version of etcd."""
     connection.request("POST", f"/v3/{path}", json.dumps(request))
-    answer: dict[str, Any] = json.loads(connection.getresponse().read())
-    if answer.get("error") in REFUSED:
-        raise Fail(answer["error"])
-    if "error" in answer:  # such as "etcdserver: request timed out": it may still happen
-        raise ConnectionError(answer["error"])
-    return answer
+    response = connection.getresponse()
+    body = response.read()
+    try:
+        answer: dict[str, Any] = json.loads(body)
+    except ValueError:
+        raise ConnectionError(f"HTTP {response.status}: {body[:100]!r}") from None
+    if response.status == http.client.OK:
+        return answer
+    message = answer.get("message") or answer.get("error") or f"HTTP {response.status}"
+    if message in REFUSED:
+        raise Fail(message)
+    raise ConnectionError(message)  # such as "etcdserver: request timed out": it may still happen
 
 
 def ask(address: Address, path: str, request: dict[str, Any]) -> dict[str, Any]:
