@@ -4,7 +4,7 @@ service.
 As it comes it keeps its log in memory only, so acknowledged writes are lost once a majority was killed:
 
     pytest --system=pysyncobj --workload=append --nemesis=kill             # fails
-    pytest --system=pysyncobj:Journaled --workload=append --nemesis=kill   # a file for the log: passes
+    pytest --system=pysyncobj:Journaled --workload=append --nemesis=kill   # files for log and snapshot: passes
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ class PySyncObj:
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
         others = ",".join(other.address["raft"] for other in nodes if other is not node)
         addresses = [node.address["raft"], others, node.listen["raft"], node.listen["client"]]
-        return [sys.executable, "-m", "crosswind.system.pysyncobj", *addresses, self.journal]
+        # -P keeps this file's folder off the import path, where this file would hide the library.
+        return [sys.executable, "-P", __file__, *addresses, self.journal]
 
     def ready(self, node: Node) -> bool:
         return self.leads(node) in (True, False)
@@ -53,7 +54,7 @@ class PySyncObj:
             self.file.write(json.dumps(request).encode() + b"\n")
             self.file.flush()
             line = self.file.readline()
-            if not line:
+            if not line.endswith(b"\n"):
                 raise ConnectionError("the node closed the connection")
             answer = json.loads(line)
             if answer.get("error") in REFUSED:
@@ -82,22 +83,23 @@ class PySyncObj:
 
 
 class Journaled(PySyncObj):
-    """With its log in a file."""
+    """With its log and its snapshot in files. The log alone is not enough: it is trimmed at each snapshot."""
 
     journal = "journal"
 
 
 def serve(me: str, others: str, bind: str, listen: str, journal: str) -> None:
     """Run a node. Every operation, reads too, goes through the log."""
-    from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjException, replicated
+    from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, SyncObjConsumer, SyncObjException, replicated
 
     reasons = {value: name for name, value in vars(FAIL_REASON).items() if isinstance(value, int)}
 
-    class Store(SyncObj):  # type: ignore[misc]
+    class Store(SyncObjConsumer):  # type: ignore[misc]
+        """The replicated state. It must exist before SyncObj starts the thread that loads the snapshot into it."""
+
         def __init__(self) -> None:
+            super().__init__()  # snapshots hold only the attributes that are set after this call
             self.values: dict[str, Any] = {}
-            conf = SyncObjConf(bindAddress=bind, connectionRetryTime=0.5, journalFile=journal or None)
-            super().__init__(me, others.split(","), conf)
 
         @replicated  # type: ignore[untyped-decorator]
         def get(self, key: str) -> Any:
@@ -119,6 +121,9 @@ def serve(me: str, others: str, bind: str, listen: str, journal: str) -> None:
             self.values[key] = [*self.values.get(key, []), element]
 
     store = Store()
+    files = {"journalFile": journal, "fullDumpFile": f"{journal}.dump"} if journal else {}
+    conf = SyncObjConf(bindAddress=bind, connectionRetryTime=0.5, **files)
+    raft = SyncObj(me, others.split(",") if others else [], conf, consumers=[store])
 
     class Connection(socketserver.StreamRequestHandler):
         def handle(self) -> None:
@@ -127,7 +132,7 @@ def serve(me: str, others: str, bind: str, listen: str, journal: str) -> None:
 
         def answer(self, what: str, *arguments: Any) -> dict[str, Any]:
             if what == "leads":
-                return {"ok": store._isLeader()}
+                return {"ok": raft._isLeader()}
             try:
                 return {"ok": getattr(store, what)(*arguments, sync=True, timeout=5)}
             except SyncObjException as error:

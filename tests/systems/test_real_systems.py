@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import socket
+import subprocess
 import sys
+import time
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
@@ -14,6 +18,8 @@ from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import write
+from crosswind.system.interface import Address, Node
+from crosswind.system.pysyncobj import Journaled
 from crosswind.system.redis import Redis
 from tests.required import lacking
 
@@ -65,3 +71,44 @@ def test_redis_gives_a_lock_to_two_clients_when_its_clock_jumps(tmp_path: Path) 
         lacking("redis", "Redis", missing)
     result = run_plan(plan, tmp_path)
     assert result.validity is Validity.NO, [verdict.summary for verdict in result.verdicts]
+
+
+def test_pysyncobj_keeps_its_values_in_the_snapshot(tmp_path):
+    pytest.importorskip("pysyncobj")
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        free = [Address(f"127.0.0.1:{bound.getsockname()[1]}") for bound in (one, other)]
+    ports = dict(zip(Journaled.ports, free, strict=True))
+    node = Node("node-1", tmp_path, ports, ports)
+    early_snapshots = """if True:
+        import functools, runpy, pysyncobj
+        pysyncobj.SyncObjConf = functools.partial(pysyncobj.SyncObjConf, logCompactionMinEntries=6)
+        runpy.run_module("crosswind.system.pysyncobj", run_name="__main__")
+    """
+
+    def leads():
+        try:
+            return Journaled().leads(node)
+        except OSError:
+            return False
+
+    @contextmanager
+    def running():
+        command = [sys.executable, "-c", early_snapshots, *Journaled().start(node, [node])[3:]]
+        with subprocess.Popen(command, cwd=tmp_path) as server:
+            try:
+                while not leads():
+                    assert time.monotonic() < deadline_s, "the node does not lead"
+                    time.sleep(0.05)
+                with closing(Journaled.Client(node, [node])) as client:
+                    yield client
+            finally:
+                server.kill()
+
+    deadline_s = time.monotonic() + 60
+    with running() as client:
+        client.write("early", 1)
+        while not (tmp_path / "journal.dump").exists():
+            assert time.monotonic() < deadline_s, "the node takes no snapshot"
+            client.write("filler", 2)
+    with running() as client:
+        assert client.read("early") == 1
