@@ -26,7 +26,7 @@ from crosswind.harness.trial import Trial
 from crosswind.reports.record import load
 from crosswind.system import SYSTEMS
 
-COLUMNS = ("system", "lines", "version here", "workloads", "faults")
+COLUMNS = ("system", "version here", "workloads", "faults")
 MEASURED = ("first operation after", "operations a second", "without link proxies")
 # A load that the slowest system cannot carry, so that it does as much as it can.
 RATE, CONCURRENCY, SECONDS = 100_000, 32, 5
@@ -60,10 +60,8 @@ def print_row(cells: tuple[str, ...] | list[str]) -> None:
 def describe(word: str) -> list[str]:
     """Return a system's cells of COLUMNS. Raises PlanError if there is no such system."""
     of = subject(word)
-    file = sys.modules[of.system.__module__].__file__
-    lines = len(Path(file or "").read_text(encoding="utf-8").splitlines())
     requires = getattr(of.system, "requires", {})
-    return [f"`{word}`", str(lines), versions(requires), ", ".join(of.workloads), ", ".join(of.nemeses[1:])]
+    return [f"`{word}`", versions(requires), ", ".join(of.workloads), ", ".join(of.nemeses[1:])]
 
 
 def versions(requires: Mapping[str, str]) -> str:

@@ -37,7 +37,7 @@ def test_the_systems_that_are_described_are_listed() -> None:
     listed = rows(page, "Systems that are described already")
     assert [row[0] for row in listed] == [f"`{name}`" for name in SYSTEMS]
     assert all(
-        workload in row[3]
+        workload in row[2]
         for name, row in zip(SYSTEMS, listed, strict=True)
         for workload in subject(name).workloads
     )
