@@ -12,25 +12,31 @@ Every version syncs its files only every two minutes, unless it is told to do so
 
 from __future__ import annotations
 
+import asyncio
 import base64
+import http.client
 import json
-import socket
-import urllib.request
-from collections.abc import Sequence
+import threading
+from collections.abc import Coroutine, Sequence
+from contextlib import closing, suppress
+from functools import cache
 from typing import Any
 
-from crosswind.system.interface import Fail, Node, Start
+from crosswind.system.interface import Address, Fail, Node, Start
+from crosswind.system.libraries import library
 
 STREAM = "crosswind"
 # Errors of the JetStream API, by err_code.
 NO_MESSAGE, WRONG_SEQUENCE = 10037, (10071, 10164)
 # How often an update is tried again whose guard failed, since another client was faster.
 ATTEMPTS = 20
+# How long a request waits for its reply.
+TIMEOUT_S = 5
 
 
 class Nats:
     ports = {"client": 4222, "cluster": 6222, "monitor": 8222}
-    failover_s = 4.0
+    failover_s = 9.0  # an election starts 4 to 9 s after the leader was last heard
     requires = {"nats-server": "apt-get install nats-server"}
     storage = ""  # further settings of JetStream
 
@@ -82,17 +88,13 @@ class Nats:
             client.close()
 
     class Client:
-        """Speaks NATS' own protocol: a client library would try again by itself."""
+        """Sends plain requests to the JetStream API, each of them once."""
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
-            address = node.address["client"]
-            self.socket = socket.create_connection((address.host, address.port), timeout=5)
-            self.file = self.socket.makefile("rb")
-            options = {"verbose": False, "pedantic": False, "headers": True, "no_responders": True}
-            self.socket.sendall(f"CONNECT {json.dumps(options)}\r\nSUB answers.{id(self)} 1\r\n".encode())
+            self.connection = Connection(node.address["client"])
 
         def close(self) -> None:
-            self.socket.close()
+            self.connection.close()
 
         def read(self, key: str) -> str | None:
             return self.get(key)[0]
@@ -119,9 +121,21 @@ class Nats:
             self.put(f"set.{element}", element)
 
         def members(self) -> list[str]:
-            """Return the last word of each subject below `set`."""
-            state = self.api("STREAM.INFO", {"subjects_filter": f"{STREAM}.set.>"})["state"]
-            return [subject.rpartition(".")[2] for subject in state.get("subjects") or ()]
+            """Return the last word of each subject below `set`.
+
+            Subjects come in sorted pages. A concurrent add can repeat one on the next page, but cannot hide one.
+            """
+            subjects: list[str] = []
+            while True:
+                page = self.api(
+                    "STREAM.INFO", {"subjects_filter": f"{STREAM}.set.>", "offset": len(subjects)}
+                )
+                if "cluster" in page and not page["cluster"].get("leader"):
+                    raise Fail("the stream has no leader")  # then any replica answers, however far behind
+                listed = page["state"].get("subjects") or ()
+                subjects += listed
+                if not listed or len(subjects) >= page.get("total", 0):
+                    return [subject.rpartition(".")[2] for subject in dict.fromkeys(subjects)]
 
         def new_id(self) -> Any:
             """Return the number of a new message."""
@@ -159,34 +173,13 @@ class Nats:
             return self.request(f"$JS.API.{what}.{STREAM}", json.dumps(request))
 
         def request(self, subject: str, text: str, header: str = "") -> dict[str, Any]:
-            body, head = text.encode(), f"NATS/1.0\r\n{header}\r\n".encode()
-            sizes = f"{len(head)} {len(head) + len(body)}"
-            self.socket.sendall(
-                f"HPUB {subject} answers.{id(self)} {sizes}\r\n".encode() + head + body + b"\r\n"
-            )
-            answer: dict[str, Any] = json.loads(self.answer())
+            """Return JetStream's answer. header: lines of the form `Name: value`"""
+            lines = (line.partition(":") for line in header.splitlines() if line)
+            headers = {name: value.strip() for name, _, value in lines}
+            answer: dict[str, Any] = json.loads(self.connection.request(subject, text.encode(), headers))
             if "error" in answer:
                 raise ApiError(answer["error"])
             return answer
-
-        def answer(self) -> bytes:
-            """Return the next message's body."""
-            while line := self.file.readline():
-                words = line.split()
-                if words[0] == b"PING":
-                    self.socket.sendall(b"PONG\r\n")
-                elif words[0] in (b"MSG", b"HMSG"):
-                    headed = int(words[-2]) if words[0] == b"HMSG" else 0
-                    size = int(words[-1])
-                    body = self.file.read(size + 2)
-                    if len(body) < size + 2:
-                        break
-                    if body.startswith(b"NATS/1.0 503"):
-                        raise Fail("nobody handles requests to JetStream")
-                    return body[headed:size]
-                elif words[0] == b"-ERR":
-                    raise ConnectionError(line.decode().strip())
-            raise ConnectionError("the server closed the connection")
 
 
 class Synced(Nats):
@@ -203,7 +196,80 @@ class ApiError(ConnectionError):
         self.code = error.get("err_code")
 
 
+class Connection:
+    """A blocking connection of nats-py to one server. It never reconnects, and each request has its own reply
+    subject, so a late reply cannot answer another request."""
+
+    def __init__(self, address: Address) -> None:
+        self.nats = library("nats").NATS()
+        self._loop = background_loop()
+        try:
+            self.run(self._connect(address))
+        except OSError:
+            self.close()
+            raise
+
+    def request(self, subject: str, body: bytes, headers: dict[str, str]) -> Any:
+        return self.run(self._request(subject, body, headers)).data
+
+    def close(self) -> None:
+        with suppress(OSError, AttributeError):  # older versions cannot close what never opened
+            self.run(self.nats.close())
+
+    def run(self, call: Coroutine[Any, Any, Any]) -> Any:
+        """Wait for a call of the library, and turn its errors into Fail or an uncertain error."""
+        errors = library("nats").errors
+        try:
+            return asyncio.run_coroutine_threadsafe(asyncio.wait_for(call, TIMEOUT_S), self._loop).result()
+        except errors.NoRespondersError:
+            raise Fail("no server handles requests to JetStream") from None
+        except errors.Error as error:
+            raise ConnectionError(str(error)) from None
+
+    async def _connect(self, address: Address) -> None:
+        self._closed = self._loop.create_future()
+
+        async def on_end(error: Exception | None = None) -> None:
+            self._closed.cancel()
+
+        await self.nats.connect(
+            f"nats://{address}",
+            allow_reconnect=False,
+            max_reconnect_attempts=1,  # also limits the first connection; 0 would mean no limit
+            reconnect_time_wait=0,
+            connect_timeout=1,
+            closed_cb=on_end,
+            error_cb=on_end,
+        )
+        if self._closed.done():
+            raise ConnectionError("the first attempt to connect failed")
+
+    async def _request(self, subject: str, body: bytes, headers: dict[str, str]) -> Any:
+        """Return the reply. nats-py alone would go on waiting after the connection has closed."""
+        reply = asyncio.create_task(self.nats.request(subject, body, timeout=None, headers=headers or None))
+        try:
+            await asyncio.wait([reply, self._closed], return_when=asyncio.FIRST_COMPLETED)
+            if not reply.done():
+                raise ConnectionError(f"the connection failed: {self.nats.last_error}")
+            return reply.result()
+        finally:
+            reply.cancel()
+
+
+@cache
+def background_loop() -> asyncio.AbstractEventLoop:
+    """Return the event loop in which nats-py runs, so that the client's methods need not be `async`."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="nats", daemon=True).start()
+    return loop
+
+
 def monitor(node: Node, path: str) -> dict[str, Any]:
-    with urllib.request.urlopen(f"http://{node.address['monitor']}/{path}", timeout=1) as answer:
+    """Return a page of the node's monitor. Unlike urllib, http.client ignores `http_proxy`."""
+    with closing(http.client.HTTPConnection(node.address["monitor"], timeout=1)) as connection:
+        connection.request("GET", f"/{path}")
+        answer = connection.getresponse()
+        if answer.status != http.client.OK:
+            raise ConnectionError(f"/{path}: HTTP {answer.status}")
         said: dict[str, Any] = json.load(answer)
         return said

@@ -15,12 +15,13 @@ consistent store" (https://redis.io/docs/latest/commands/wait).
 
 from __future__ import annotations
 
-import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Any
 from uuid import uuid4
 
 from crosswind.system.interface import Address, Fail, Node, Start
+from crosswind.system.libraries import library
 
 CAS = """
 if redis.call('GET', KEYS[1]) ~= (ARGV[1] ~= '' and ARGV[1]) then return 0 end
@@ -113,6 +114,12 @@ class Redis:
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             host, port = ask(node.address["sentinel"], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
             self.connection = Connection(Address(f"{host}:{port}"))
+            # The history names the node that answers. Sentinels know only its announced address.
+            self.node = node
+            with suppress(Fail):  # CONFIG may be forbidden
+                bound = self.connection.ask("CONFIG", "GET", "bind")
+                at = {f"{candidate}:{port}" for candidate in (host, *bound[1:])}
+                self.node = next((other for other in nodes if other.listen.get("redis") in at), node)
 
         def close(self) -> None:
             self.connection.close()
@@ -213,41 +220,55 @@ class LongLocks(Redis):
 
 
 class Connection:
-    """Speaks Redis' protocol. Client libraries send a request again if the answer is lost, which would apply
-    it twice."""
+    """One connection of redis-py. Its class `Redis` sends a request again if the reply is lost, which could
+    apply it twice; a plain connection does not."""
 
     def __init__(self, address: Address) -> None:
-        self.socket = socket.create_connection((address.host, address.port), timeout=2)
-        self.file = self.socket.makefile("rb")
+        redis = library("redis")
+        # Do not send the library's name and version: that costs two round trips for each connection.
+        nameless = ["driver_info"] if hasattr(redis, "DriverInfo") else ["lib_name", "lib_version"]
+        self.redis = redis.Connection(
+            host=address.host,
+            port=address.port,
+            socket_timeout=2,
+            socket_connect_timeout=2,
+            decode_responses=True,
+            protocol=2,
+            **dict.fromkeys(nameless),
+        )
+        with outcomes():
+            self.redis.connect()
 
     def ask(self, *words: object) -> Any:
-        parts = [str(word).encode() for word in words]
-        self.socket.sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(p), p) for p in parts))
+        with outcomes():
+            self.redis.send_command(*map(str, words))
         return self.answer()
 
     def answer(self) -> Any:
-        line = self.file.readline()
-        if not line.endswith(b"\r\n"):
-            raise ConnectionError("the server closed the connection")
-        kind, rest = line[:1], line[1:-2].decode()
-        if kind == b"-":  # READONLY, LOADING and the like: refused before anything happened
-            raise Fail(rest)
-        if kind == b":":
-            return int(rest)
-        if kind == b"*":
-            return [self.answer() for _ in range(int(rest))]
-        if kind == b"$":
-            return None if rest == "-1" else self.text(int(rest))
-        return rest
-
-    def text(self, length: int) -> str:
-        text = self.file.read(length + 2)
-        if len(text) < length + 2:
-            raise ConnectionError("the server closed the connection")
-        return text[:-2].decode()
+        with outcomes():
+            answer = self.redis.read_response()
+        for part in answer if isinstance(answer, list) else ():
+            if isinstance(part, Exception):  # Redis does not undo the other commands
+                raise ConnectionError(f"one command of a transaction failed: {part}")
+        return answer
 
     def close(self) -> None:
-        self.socket.close()
+        self.redis.disconnect()
+
+
+@contextmanager
+def outcomes() -> Iterator[None]:
+    """Turn redis-py's errors into Fail if the server refused the command, and else into an uncertain error."""
+    redis = library("redis")
+    try:
+        yield
+    except (redis.ResponseError, redis.BusyLoadingError, redis.AuthenticationError) as error:
+        code = getattr(error, "status_code", None) or ""  # such as READONLY
+        raise Fail(str(error) if str(error).startswith(code) else f"{code} {error}") from None
+    except redis.TimeoutError as error:
+        raise TimeoutError(str(error)) from None
+    except redis.RedisError as error:
+        raise ConnectionError(str(error)) from None
 
 
 def ask(address: Address, *words: object) -> Any:

@@ -14,27 +14,32 @@ from __future__ import annotations
 
 import asyncio
 import json
+import logging
+import shlex
 import socket
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
-from struct import pack, unpack_from
+from struct import unpack_from
 from typing import Any
 
+from crosswind.system import zookeeper_raw
 from crosswind.system.interface import Address, Fail, Node, Start
 from crosswind.system.updates import ACCOUNTS, Updates, Values
 
 JARS = "/usr/share/java"
-# Kinds of requests (ZooDefs.OpCode), and of nodes (CreateMode).
-CREATE, DELETE, GET, SET, CHILDREN, SYNC, CHECK, MULTI = 1, 2, 4, 5, 8, 9, 13, 14
+# Kinds of nodes (CreateMode).
 PERSISTENT, EPHEMERAL, SEQUENTIAL = 0, 1, 2
 # Errors of requests that changed nothing (KeeperException.Code): no such node, another version, exists already.
 REFUSED = (-101, -103, -110)
-ANY_VERSION = -1
-VERSION_AT = 32  # in a node's Stat
-# A session ends this long after its client was last heard of.
+# A session ends this long after its client was last heard of. kazoo sends heartbeats from its own thread,
+# so a client that stands still keeps its session and its lock.
 SESSION_MS = 3000
 # How often an update is tried again whose guard failed, since another client was faster.
 ATTEMPTS = 20
+# kazoo warns of each lost connection, which the history shows already.
+LOG = logging.Logger("kazoo", logging.ERROR)
+
+__getattr__ = zookeeper_raw.lookup  # for subclasses that encode their own requests
 
 
 class Zookeeper:
@@ -73,9 +78,9 @@ class Zookeeper:
             *("org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"),
         ]
         public = [f"{other.listen['relay'].host}={other.address['relay'].host}" for other in nodes]
-        relaying = [sys.executable, "-m", "crosswind.system.zookeeper", relay, *public]
+        relaying = [sys.executable, "-P", __file__, relay, *public]
         return Start(
-            ["sh", "-c", f"{' '.join(relaying)} & exec {' '.join(java)}"],
+            ["sh", "-c", f"{shlex.join(relaying)} & exec {shlex.join(java)}"],
             files={"zoo.cfg": "\n".join(settings), "myid": str(nodes.index(node) + 1)},
         )
 
@@ -93,24 +98,33 @@ class Zookeeper:
         finally:
             client.close()
 
-    class Client(Updates):
-        """Speaks ZooKeeper's own protocol: a client library would connect again by itself. Values are JSON."""
+    class Client(Updates, zookeeper_raw.Requests):
+        """One session of kazoo with one server. It ends with its connection. Values are JSON."""
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
-            address = node.address["client"]
-            self.socket = socket.create_connection((address.host, address.port), timeout=2)
-            self.file = self.socket.makefile("rb")
-            # A new session: version of the protocol, newest change seen, timeout, number, password, read-only.
-            self.send(pack(">iqiq", 0, 0, SESSION_MS, 0) + text(bytes(16)) + b"\0")
-            self.receive()
+            from kazoo.client import KazooClient
+
+            if "not currently serving" in state(node):  # kazoo would notice only at its timeout
+                raise ConnectionError("the server has no leader")
+            self.kazoo = KazooClient(
+                node.address["client"],
+                timeout=SESSION_MS / 1000,
+                connection_retry={"deadline": 0},  # never; `max_tries` differs between versions
+                logger=LOG,
+            )
+            try:
+                self.kazoo.start(timeout=2)
+            except self.kazoo.handler.timeout_exception:
+                raise TimeoutError("the server opened no session") from None
 
         def close(self) -> None:
-            self.socket.close()
+            self.kazoo.stop()
+            self.kazoo.close()
 
         def refresh(self) -> None:
             """Have this node catch up before it is read: it has applied all that came before a write of its
             own."""
-            self.request(SET, node_at("ids") + text(b"") + pack(">i", ANY_VERSION))
+            self.put("ids", None)
 
         def read(self, key: str) -> Any:
             self.refresh()
@@ -166,73 +180,53 @@ class Zookeeper:
                     raise Fail(f"before writing: {error}") from None
                 old = {key: value for key, (value, _) in found.items()}
                 new = change(old)
-                # Whether a node is absent cannot be checked, so it is created even if it was only read.
-                steps = [
-                    (CREATE, new_node(key, new.get(key), PERSISTENT))
-                    if version is None
-                    else (SET, new_value(key, new[key], version))
-                    if key in new
-                    else (CHECK, node_at(key) + pack(">i", version))
-                    for key, (_, version) in found.items()
-                ]
-                if self.together(steps):
+                transaction = self.kazoo.transaction()
+                for key, (_, version) in found.items():
+                    if (
+                        version is None
+                    ):  # absence cannot be checked, so a node that was only read is created too
+                        transaction.create(f"/{key}", encode(new.get(key)))
+                    elif key in new:
+                        transaction.set_data(f"/{key}", encode(new[key]), version)
+                    else:
+                        transaction.check(f"/{key}", version)
+                results = self.wait(transaction.commit_async())
+                if results is not None and not any(isinstance(result, Exception) for result in results):
                     return old
             raise Fail(f"another client was faster {ATTEMPTS} times")
 
-        def together(self, steps: Sequence[tuple[int, bytes]]) -> bool:
-            """Carry out all requests or none; return whether it was all."""
-            body = b"".join(pack(">i?i", kind, False, -1) + step for kind, step in steps)
-            answer = self.request(MULTI, body + pack(">i?i", -1, True, -1))
-            return answer is not None and unpack_from(">i", answer)[0] != -1  # the kind of the first answer
-
         def create(self, key: str, value: object, mode: int = PERSISTENT) -> str | None:
             """Return the new node's name; None if it is there already."""
-            answer = self.request(CREATE, new_node(key, value, mode))
-            return None if answer is None else answer[4:].decode()
+            kind = {"ephemeral": bool(mode & EPHEMERAL), "sequence": bool(mode & SEQUENTIAL)}
+            name: str | None = self.wait(self.kazoo.create_async(f"/{key}", encode(value), **kind))
+            return name
 
         def delete(self, key: str) -> bool:
-            return self.request(DELETE, node_at(key) + pack(">i", ANY_VERSION)) is not None
+            return self.wait(self.kazoo.delete_async(f"/{key}")) is not None
 
         def put(self, key: str, value: object) -> bool:
-            return self.request(SET, new_value(key, value, ANY_VERSION)) is not None
+            return self.wait(self.kazoo.set_async(f"/{key}", encode(value))) is not None
 
         def get(self, key: str) -> tuple[Any, int | None]:
             """Return (value, version); (None, None) if there is no such node."""
-            answer = self.request(GET, node_at(key) + b"\0")
-            if answer is None:
-                return None, None
-            (size,) = unpack_from(">i", answer)
-            (version,) = unpack_from(">i", answer, 4 + size + VERSION_AT)
-            return json.loads(answer[4 : 4 + size]), version
+            answer = self.wait(self.kazoo.get_async(f"/{key}"))
+            return (None, None) if answer is None else (json.loads(answer[0]), answer[1].version)
 
         def children(self, key: str) -> list[str]:
-            answer = self.request(CHILDREN, node_at(key) + b"\0") or bytes(4)
-            names, at = [], 4
-            for _ in range(unpack_from(">i", answer)[0]):
-                (size,) = unpack_from(">i", answer, at)
-                names.append(answer[at + 4 : at + 4 + size].decode())
-                at += 4 + size
-            return names
+            return self.wait(self.kazoo.get_children_async(f"/{key}")) or []
 
-        def request(self, kind: int, body: bytes) -> bytes | None:
-            """Return the answer; None if the request was refused."""
-            self.send(pack(">ii", 1, kind) + body)
-            answer = self.receive()
-            _, _, error = unpack_from(">iqi", answer)
-            if error and error not in REFUSED:
-                raise ConnectionError(f"error {error}")
-            return None if error else answer[16:]
+        def wait(self, pending: Any) -> Any:
+            """Return the answer to a request of kazoo; None if the request was refused."""
+            from kazoo.exceptions import KazooException
 
-        def send(self, message: bytes) -> None:
-            self.socket.sendall(text(message))
-
-        def receive(self) -> bytes:
-            head = self.file.read(4)
-            size = unpack_from(">i", head)[0] if len(head) == 4 else 0
-            message = self.file.read(size)
-            if not size or len(message) < size:
-                raise ConnectionError("the server closed the connection")
-            return message
+            try:
+                return pending.get(timeout=2)
+            except self.kazoo.handler.timeout_exception:
+                raise TimeoutError("the server did not answer") from None
+            except KazooException as error:
+                if getattr(error, "code", None) in REFUSED:
+                    return None
+                raise ConnectionError(repr(error)) from None
 
 
 class Synced(Zookeeper):
@@ -244,7 +238,7 @@ class Synced(Zookeeper):
 
     class Client(Zookeeper.Client):
         def refresh(self) -> None:
-            self.request(SYNC, node_at("ids"))
+            self.wait(self.kazoo.sync_async("/ids"))
 
 
 class Plain(Zookeeper):
@@ -262,21 +256,8 @@ def state(node: Node) -> str:
         return connection.makefile().read()
 
 
-def text(content: bytes) -> bytes:
-    return pack(">i", len(content)) + content
-
-
-def node_at(key: str) -> bytes:
-    return text(f"/{key}".encode())
-
-
-def new_value(key: str, value: object, version: int) -> bytes:
-    return node_at(key) + text(json.dumps(value).encode()) + pack(">i", version)
-
-
-def new_node(key: str, value: object, mode: int) -> bytes:
-    everybody = pack(">ii", 1, 31) + text(b"world") + text(b"anyone")  # may do everything
-    return node_at(key) + text(json.dumps(value).encode()) + everybody + pack(">i", mode)
+def encode(value: object) -> bytes:
+    return json.dumps(value).encode()
 
 
 async def relay(listen: Address, public: Mapping[str, str]) -> None:

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
+from crosswind.nemesis import schedule
+from crosswind.nemesis.nemesis import Step
 from crosswind.system.interface import Address
 from crosswind.system.redis import Connection
 from tests.required import lacking
@@ -83,8 +86,11 @@ def start(command: list[str], directory: Path, at: Address) -> tuple[subprocess.
 
 def test_three_nodes_of_nats(tmp_path: Path) -> None:
     """NATS 2.9.10 does not sync at all (nats-server issue 7564). test_real_systems.py has etcd, which loses nothing."""
+    off = Step(0, 3.0, "power-off", "inject", "all", {"pick": 0.0, "torn": False})
+    path = tmp_path / "schedule.json"
+    schedule.write([off, replace(off, at_s=5.0, action="heal")], path)
     try:
-        plan = Plan("set", ("power-off",), seed=1, system="nats")
+        plan = Plan("set", (), seed=1, system="nats", schedule=str(path))
     except PlanError as missing:
         lacking("nats", "NATS", missing)
     result = run_plan(plan, tmp_path)
