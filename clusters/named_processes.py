@@ -1,5 +1,5 @@
 """Processes that run already on this machine, whoever started them. Faults harm those that were named, and their
-children."""
+descendants."""
 
 from __future__ import annotations
 
@@ -9,11 +9,21 @@ import os
 import signal
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import SIGNAL_OBEYED_S, TERMINATE_S, process_state
+from crosswind.clusters.process_tree import (
+    ENDED,
+    SIGNAL_OBEYED_S,
+    Tree,
+    family,
+    process_state,
+    stopping,
+    table,
+)
+from crosswind.clusters.processes import TERMINATE_S
 
 Facts = dict[str, Any]
 POLL_S = 0.01
@@ -38,10 +48,10 @@ class NamedProcesses:
         """Find the processes. Raises ClusterError if one of them does not run, or has started this one."""
         if not hasattr(os, "pidfd_open"):
             raise ClusterError("faults of processes need Linux; those of containers do not")
-        parents = _parents()
+        parents = {pid: entry.parent for pid, entry in table().items() if process_state(pid) not in ENDED}
         for word in self._words:
             pid = _find(word, parents)
-            if os.getpid() in _tree(pid, parents):
+            if os.getpid() in family([pid]):
                 raise ClusterError(f"process {pid} has started this command, which would end or stop with it")
             if process_state(pid) == "T":
                 raise ClusterError(f"process {pid} is stopped already")
@@ -56,36 +66,62 @@ class NamedProcesses:
         return [f"process {pid} is stopped" for pid in self._all_hit() if process_state(pid) == "T"]
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
-        self._strike(nodes, signal.SIGSTOP)
-        return await self._until(nodes, lambda state: state in "T", SIGNAL_OBEYED_S, "state")
+        await self._stop(nodes)
+        return await self._until(nodes, lambda state: state in ("T", *ENDED), SIGNAL_OBEYED_S, "state")
 
     async def resume(self, nodes: Sequence[str]) -> Facts:
-        for node in nodes:
-            for handle in self._hit.get(node, {}).values():
-                _send(handle, signal.SIGCONT)
+        self._signal(nodes, signal.SIGCONT)
         return await self._until(nodes, lambda state: state != "T", SIGNAL_OBEYED_S, "state")
 
     async def kill(self, nodes: Sequence[str]) -> Facts:
-        self._strike(nodes, signal.SIGKILL)
-        return await self._until(nodes, lambda state: state in "Z", SIGNAL_OBEYED_S, "gone")
+        await self._end(nodes, signal.SIGKILL)
+        return await self._until(nodes, lambda state: state in ENDED, SIGNAL_OBEYED_S, "gone")
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
-        self._strike(nodes, signal.SIGTERM)
-        return await self._until(nodes, lambda state: state in "Z", TERMINATE_S, "gone")
+        await self._end(nodes, signal.SIGTERM)
+        return await self._until(nodes, lambda state: state in ENDED, TERMINATE_S, "gone")
 
     def _all_hit(self) -> dict[int, int]:
         return {pid: handle for hit in self._hit.values() for pid, handle in hit.items()}
 
-    def _strike(self, nodes: Sequence[str], number: signal.Signals) -> None:
-        """Send a signal to processes and their children."""
+    async def _stop(self, nodes: Sequence[str]) -> None:
+        """Stop processes and their descendants."""
         for node in nodes:
-            hit = self._hit.setdefault(node, {})
-            # A process may start others until it has been stopped.
-            while new := [pid for pid in _tree(self._roots[node], _parents()) if pid not in hit]:
-                for pid in new:
-                    with contextlib.suppress(ProcessLookupError):  # it has ended
-                        hit[pid] = os.pidfd_open(pid)
-                        _send(hit[pid], number)
+            for wait_s in stopping(partial(self._gather, node), self._strike):
+                await asyncio.sleep(wait_s)
+
+    async def _end(self, nodes: Sequence[str], number: signal.Signals) -> None:
+        """Signal processes while they stand still: the child of one that has ended could not be found."""
+        try:
+            await self._stop(nodes)
+            self._signal(nodes, number)
+        finally:
+            self._signal(nodes, signal.SIGCONT)
+
+    def _gather(self, node: str) -> Tree:
+        """Return the processes of a node, and open a pidfd for each. Raises ClusterError."""
+        hit = self._hit.setdefault(node, {})
+        tree = family([self._roots[node], *hit])
+        for pid in tree:
+            if pid not in hit:
+                try:
+                    os.kill(pid, 0)
+                    hit[pid] = os.pidfd_open(pid)
+                except ProcessLookupError:  # it has ended
+                    continue
+                except PermissionError:
+                    raise ClusterError("a process is another user's: use sudo") from None
+        return tree
+
+    def _signal(self, nodes: Sequence[str], number: signal.Signals) -> None:
+        """Signal children before their parents."""
+        self._strike([pid for node in nodes for pid in reversed(self._hit.get(node, {}))], number)
+
+    def _strike(self, pids: list[int], number: signal.Signals) -> None:
+        handles = self._all_hit()
+        for pid in filter(handles.__contains__, pids):
+            with contextlib.suppress(ProcessLookupError, PermissionError):  # its state will tell
+                signal.pidfd_send_signal(handles[pid], number)
 
     async def _until(
         self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str
@@ -103,15 +139,6 @@ class NamedProcesses:
             | ({"gone": not late[node]} if what == "gone" else {"state": [*late[node], *states[node], ""][0]})
             for node in nodes
         }
-
-
-def _send(handle: int, number: signal.Signals) -> None:
-    try:
-        signal.pidfd_send_signal(handle, number)
-    except ProcessLookupError:  # it has ended
-        pass
-    except PermissionError:
-        raise ClusterError("a process is another user's: use sudo") from None
 
 
 def _find(word: str, parents: dict[int, int]) -> int:
@@ -137,22 +164,3 @@ def _program(pid: int) -> str:
         return Path(Path(f"/proc/{pid}/cmdline").read_text().partition("\0")[0]).name
     except OSError:
         return ""
-
-
-def _parents() -> dict[int, int]:
-    """Return {process: its parent}."""
-    parents = {}
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            state, parent = stat.read_text().rpartition(")")[2].split()[:2]
-            if state != "Z":
-                parents[int(stat.parent.name)] = int(parent)
-    return parents
-
-
-def _tree(root: int, parents: dict[int, int]) -> list[int]:
-    """Return a process, its children, theirs, and so on."""
-    tree = [root] if root in parents else []
-    for pid in tree:
-        tree += [child for child, parent in parents.items() if parent == pid]
-    return tree

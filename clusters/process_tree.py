@@ -1,18 +1,156 @@
-"""Finds the descendants of a process."""
+"""Finds the descendants of a process, and stops them although they fork meanwhile."""
 
 from __future__ import annotations
 
+import contextlib
 import os
+import signal
+import subprocess
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+# {process: its parent}, parents first.
+Tree = dict[int, int]
+
+# How long a process may take to end or stop after a signal that it cannot refuse.
+SIGNAL_OBEYED_S = 5.0
+# How long children may go on while their parent has not stopped yet.
+PARENT_FIRST_S = 2.0
+POLL_S = 0.001
+ENDED = ("", "Z")
+STILL = ("T", *ENDED)
+
+_HAS_PROC = Path("/proc/self/stat").exists()
+_LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 
 
-def descendants(root: int) -> list[int]:
-    """Return a process' children, theirs, and so on."""
-    found = [root]
-    for pid in found:
-        try:
-            for task in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208
-                with open(f"/proc/{pid}/task/{task}/children", "rb") as file:  # noqa: PTH123
-                    found += map(int, file.read().split())
-        except OSError:
-            continue
-    return found[1:]
+class Entry(NamedTuple):
+    """A row of the process table. started: in clock ticks since boot"""
+
+    parent: int
+    group: int
+    session: int = 0
+    started: int = 0
+
+
+def table() -> dict[int, Entry]:
+    """Return all processes of this machine."""
+    if not _HAS_PROC:
+        rows = map(str.split, _ps("-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=").splitlines())
+        return {int(pid): Entry(int(parent), int(group)) for pid, parent, group in rows}
+    return {
+        int(pid): Entry(*(int(fields[at]) for at in (1, 2, 3, 19)))
+        for pid in _list("/proc")
+        if pid.isdigit() and (fields := _stat(f"/proc/{pid}"))
+    }
+
+
+def descendants(root: int) -> Tree:
+    """Return the children of a process, theirs, and so on."""
+    if _LISTS_CHILDREN:
+        return _walk(dict.fromkeys(_children(root), root), _children)
+    return {pid: parent for pid, parent in family([root]).items() if pid != root}
+
+
+def family(roots: Iterable[int]) -> Tree:
+    """Return processes that have no reaper (reaper.py), with their descendants. An orphan is recognised by the
+    session or process group that one of them has founded."""
+    entries = table()
+    below = defaultdict(list)
+    for pid, entry in entries.items():
+        below[entry.parent].append(pid)
+        parent, leader = entries.get(entry.parent), entries.get(entry.group)
+        if parent is None or parent.session != entry.session:
+            below[entry.session].append(pid)
+        in_pipeline = leader is not None and leader.parent == entry.parent
+        if not in_pipeline and (parent is None or parent.group != entry.group):
+            below[entry.group].append(pid)
+    found = _walk(dict.fromkeys(roots, 0), below.__getitem__)
+    return {pid: entries[pid].parent for pid in found if pid in entries}
+
+
+def process_state(pid: int) -> str:
+    """Return the kernel's letter for what a process is doing, or "" if there is none. It is stopped (T) or a
+    zombie (Z) only when all its threads are."""
+    if not _HAS_PROC:
+        return _ps("-o", "stat=", "-p", str(pid)).strip()[:1]
+    threads = [_stat(f"/proc/{pid}/task/{thread}") for thread in _list(f"/proc/{pid}/task")]
+    return busiest(fields[0].decode().upper().replace("X", "Z") for fields in threads if fields)
+
+
+def busiest(states: Iterable[str]) -> str:
+    """Return the state of a whole from those of its parts: active, else stopped, else ended."""
+    return min(states, key=lambda state: (state in STILL, state in ENDED), default="")
+
+
+def send(pids: Iterable[int], number: signal.Signals) -> None:
+    """Signal processes. Skip those that have ended or are another user's: their states tell the caller."""
+    for pid in pids:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.kill(pid, number)
+
+
+def stopping(
+    find: Callable[[], Tree], signal_all: Callable[[list[int], signal.Signals], None] = send
+) -> Iterator[float]:
+    """Stop the processes that `find` returns, and yield how long to sleep. End when all stand still and another
+    look finds no new one, or when time is up.
+
+    Parents stop first, and must be resumed last: `su` and shells react when a child stops, and a parent within
+    vfork cannot stop until its child has gone on.
+    """
+    began_s = time.monotonic()
+    while (waited_s := time.monotonic() - began_s) < SIGNAL_OBEYED_S:
+        tree = find()
+        active = {pid for pid in tree if process_state(pid) not in STILL}
+        if not active and find() == tree:
+            return
+        due = [
+            pid for pid in tree if pid in active and (tree[pid] not in active or waited_s > PARENT_FIRST_S)
+        ]
+        signal_all(due, signal.SIGSTOP)
+        yield POLL_S
+
+
+def _walk(tree: Tree, children: Callable[[int], list[int]]) -> Tree:
+    queue = list(tree)
+    for pid in queue:
+        for child in children(pid):
+            if child not in tree:
+                tree[child] = pid
+                queue.append(child)
+    return tree
+
+
+def _children(pid: int) -> list[int]:
+    tasks = f"/proc/{pid}/task"
+    return [int(child) for task in _list(tasks) for child in _read(f"{tasks}/{task}/children").split()]
+
+
+def _stat(directory: str) -> list[bytes]:
+    return _read(f"{directory}/stat").rpartition(b")")[2].split()
+
+
+# These two avoid pathlib, which takes several times as long.
+
+
+def _list(directory: str) -> list[str]:
+    try:
+        return os.listdir(directory)  # noqa: PTH208
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return []
+
+
+def _read(path: str) -> bytes:
+    try:
+        with open(path, "rb", buffering=0) as file:  # noqa: PTH123
+            return file.read()
+    except (FileNotFoundError, ProcessLookupError, PermissionError):
+        return b""
+
+
+def _ps(*options: str) -> str:
+    return subprocess.run(["ps", *options], capture_output=True, text=True, check=False).stdout

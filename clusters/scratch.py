@@ -2,7 +2,7 @@
 
 Each is locked (flock) by the process that made it. The kernel releases the lock when that process has ended,
 however it ended. So a directory that nobody has locked was left behind: the supervisor of the killed run
-removes it, or else the next start, together with the processes that work in it.
+removes it, or else the next start, together with what is left of its nodes.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.strays import kill_nodes_in
 from crosswind.clusters.supervision import python_env
 
 # A file system in memory, if there is one. There syncs take no real time.
@@ -121,16 +122,8 @@ def _remove(path: Path) -> bool:
     except BlockingIOError:
         return True
     else:
-        _end_those_in(path)
+        kill_nodes_in(path)
         shutil.rmtree(path, ignore_errors=True)
         return not path.exists()
     finally:
         os.close(lock_fd)
-
-
-def _end_those_in(directory: Path) -> None:
-    """End the processes that work in a directory: servers that a node started and that outlived it."""
-    for process in Path("/proc").glob("[0-9]*"):
-        with contextlib.suppress(OSError):
-            if (process / "cwd").readlink().is_relative_to(directory):
-                os.kill(int(process.name), signal.SIGKILL)

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Literal
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import process_state
+from crosswind.clusters.process_tree import process_state
 
 # The words in front of the code:
 #   jump, since, rate   the program reads the time t as t + jump + (t - since) * rate / 2**32, in ns

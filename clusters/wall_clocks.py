@@ -15,7 +15,8 @@ from functools import cache
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import SIGNAL_OBEYED_S, Processes
+from crosswind.clusters.process_tree import SIGNAL_OBEYED_S, Tree, send, stopping
+from crosswind.clusters.processes import Processes
 from crosswind.clusters.vdso import Read, WallClock, image
 
 Facts = dict[str, Any]
@@ -78,11 +79,17 @@ class WallClocks:
             wrong.following.cancel()
             await asyncio.wait([wrong.following])
 
+        mended = True
+
         async def mend(clock: WallClock) -> None:
+            nonlocal mended
             if wrong.note(clock) or clock.read():
+                mended = True
                 await self._change(name, clock, clock.mend)
 
-        await self._each(name, mend)
+        while mended:  # a child that was forked meanwhile has inherited the wrong clock
+            mended = False
+            await self._each(name, mend)
         del self._wrong[name]
         last = max(wrong.read.values(), key=lambda read: read.last_ns, default=Read(0, 0, 0))
         return {
@@ -127,10 +134,15 @@ class WallClocks:
             raise errors[0]
 
     async def _change(self, name: str, clock: WallClock, change: Callable[[], None]) -> None:
-        """Change the clock while the process stands still. One that another fault has paused stays so."""
-        deadline_s = time.monotonic() + SIGNAL_OBEYED_S
+        """Change the clock while the process stands still. One that another fault has paused stays so.
+
+        Its ancestors stand still too, since some stop for good when they see a child stop.
+        """
+        line = _ancestry(clock.pid, self._processes.pids(name))
         try:
-            os.kill(clock.pid, signal.SIGSTOP)
+            for wait_s in stopping(lambda: line):
+                await asyncio.sleep(wait_s)
+            deadline_s = time.monotonic() + SIGNAL_OBEYED_S
             while (state := clock.state()) != "free":
                 if time.monotonic() > deadline_s:
                     raise ClusterError(f"process {clock.pid} of {name} does not stop, so its clock stays")
@@ -141,8 +153,16 @@ class WallClocks:
             change()
         finally:
             if not self._processes.is_paused(name):
-                with suppress(ProcessLookupError):
-                    os.kill(clock.pid, signal.SIGCONT)
+                send([clock.pid, *line], signal.SIGCONT)
+
+
+def _ancestry(pid: int, tree: Tree) -> Tree:
+    """Return a process, its parent, and so on, in this order."""
+    line = {}
+    while pid in tree:
+        line[pid] = tree[pid]
+        pid = tree[pid]
+    return line
 
 
 @contextmanager

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from functools import lru_cache
 from pathlib import Path
@@ -17,7 +17,18 @@ from crosswind.clusters.disks import control
 from crosswind.clusters.disks.mounting import remove_dead
 from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.process_tree import (
+    ENDED,
+    POLL_S,
+    SIGNAL_OBEYED_S,
+    Tree,
+    family,
+    process_state,
+    send,
+    stopping,
+)
 from crosswind.clusters.scratch import temporary
+from crosswind.clusters.strays import daemons_on
 from crosswind.clusters.supervision import python_env
 
 UNMOUNTED_WITHIN_S = 10.0
@@ -66,7 +77,8 @@ class Disk:
         """Kill the programs as a power failure does: all at once, together with what they have not synced.
 
         The power is on again when this returns, and the disk can be used. Each program must lead a process
-        group of its own (process_group=0 or start_new_session=True), so that its children die too.
+        group of its own (process_group=0 or start_new_session=True). All its descendants die too, and so do the
+        daemons that use the disk.
         torn: a seed that draws how much of the unsynced data had reached the disk nevertheless
         """
         for program in programs:
@@ -74,9 +86,18 @@ class Disk:
                 raise ValueError(
                     f"process {program.pid} leads no process group; start it with process_group=0"
                 )
-        self._signal(programs, signal.SIGSTOP)
-        self.off()
-        self._signal(programs, signal.SIGKILL)
+        for wait_s in stopping(lambda: self._processes(programs)):
+            time.sleep(wait_s)
+        stopped = self._processes(programs)
+        try:
+            self.off()
+        finally:
+            send(stopped, signal.SIGKILL)
+        deadline_s = time.monotonic() + SIGNAL_OBEYED_S
+        while left := [pid for pid in stopped if process_state(pid) not in ENDED]:
+            if time.monotonic() > deadline_s:
+                raise ClusterError(f"process {left[0]} has survived the power failure; run it as this user")
+            time.sleep(POLL_S)
         for program in programs:
             program.wait()
         return self.on(torn)
@@ -151,11 +172,9 @@ class Disk:
         if self._process.returncode != 0 and self._joined is None:  # it could not unmount by itself
             remove_dead(control.answers)
 
-    @staticmethod
-    def _signal(programs: Sequence[subprocess.Popen[Any]], number: signal.Signals) -> None:
-        for program in programs:
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(program.pid, number)
+    def _processes(self, programs: Sequence[subprocess.Popen[Any]]) -> Tree:
+        daemons = daemons_on(self.path, after=self.pid) if programs else []
+        return family([*(program.pid for program in programs), *daemons])
 
 
 @lru_cache

@@ -15,6 +15,7 @@ import pytest
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.scratch import clear, temporary
+from crosswind.clusters.strays import MARK
 from crosswind.clusters.supervision import python_env
 
 HOLDER = """
@@ -62,9 +63,18 @@ def test_the_next_start_removes_what_a_killed_process_left(tmp_path: Path) -> No
         with dies:
             dies.kill()
         assert (left / "file").exists()
-        server = subprocess.Popen(["sleep", "1000"], cwd=left)  # as a node's script leaves one behind
+        sleep = ["sleep", "60"]
+        with (left / "stdout.log").open("w") as log:
+            servers = [
+                subprocess.Popen(sleep, stdout=log),
+                subprocess.Popen(sleep, env={MARK: str(left / "n1")}),
+            ]
+        with (left / "stdout.log").open() as log:
+            bystander = subprocess.Popen(sleep, cwd=left, stdin=log)
         with temporary() as ours:
-            assert server.wait(5) == -signal.SIGKILL
+            assert [server.wait(5) for server in servers] == [-signal.SIGKILL] * 2
+            bystander.terminate()
+            assert bystander.wait() == -signal.SIGTERM
             assert not left.exists()
             assert (in_use / "file").exists()
             clear()

@@ -1,0 +1,56 @@
+"""The parent of a node's command. It adopts the node's orphans, so that they remain its descendants.
+
+    python -I -S reaper.py COMMAND_PID < SOCKET
+
+It writes the command's exit code to the socket, and ends with the node's last process. When the other end of the
+socket closes, it kills them all. There is one for each node, so it imports as little as possible.
+"""
+
+import os
+import select
+import signal
+import sys
+
+
+def reap(supervisor: int, command: int) -> None:
+    """Collect children until none is left."""
+    woken, wake = os.pipe()
+    os.set_blocking(wake, False)
+    signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    command_runs = True
+    while True:
+        try:
+            pid, status = os.waitpid(-1, os.WNOHANG)
+            if pid == command and command_runs:
+                command_runs = False
+                os.write(supervisor, b"%d" % os.waitstatus_to_exitcode(status))
+        except ChildProcessError:
+            return
+        except ConnectionError:
+            continue
+        if pid:
+            continue
+        if supervisor in select.select([supervisor, woken], [], [])[0]:
+            _kill_children(command if command_runs else None)
+        if select.select([woken], [], [], 0.05)[0]:
+            os.read(woken, 4096)
+
+
+def _kill_children(command: int | None) -> None:
+    """Kill our children; theirs become ours. Only Linux lists them; elsewhere, kill the command's process group."""
+    if sys.platform != "linux":
+        if command:
+            os.killpg(command, signal.SIGKILL)
+        return
+    for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
+        try:
+            with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
+                if int(stat.read().rpartition(b")")[2].split()[1]) == os.getpid():
+                    os.kill(int(pid), signal.SIGKILL)
+        except OSError:
+            continue
+
+
+if __name__ == "__main__":
+    reap(0, int(sys.argv[1]))
