@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TextIO
 
 from crosswind.harness.trial import Progress
+from crosswind.reports import words
 from crosswind.reports.measure import OUTCOMES
 
 TERMINAL_INTERVAL_S = 1.0
@@ -23,14 +24,16 @@ CLEAR = "\r\x1b[2K"
 
 
 def describe(progress: Progress) -> str:
-    """Return the run's name, elapsed time, leader@term, active faults, operations a second, and counts by outcome as
+    """Return the run's name, elapsed time, leaders, active faults, operations a second, and counts by outcome as
     the report has them."""
     elapsed_s = (progress.now_ns() - progress.began_ns) / 1e9
-    leader = progress.watch.leader if progress.watch is not None else None
     parts = [progress.plan.id, f"{elapsed_s:.0f}s", progress.phase]
-    parts.append(f"{leader[0]}@{leader[1]}" if leader else "no leader")
+    if leaders := _leaders(progress):
+        parts.append(leaders)
     if progress.harm is not None and progress.harm.now:
-        parts.append("fault: " + ", ".join(progress.harm.now))
+        parts.append(
+            "fault: " + ", ".join(words.target(it, leaders=bool(leaders)) for it in progress.harm.now)
+        )
     if progress.recorder is not None:
         since = progress.now_ns() - 1_000_000_000
         recent = 0
@@ -39,8 +42,22 @@ def describe(progress: Progress) -> str:
                 break
             recent += op.type == "invoke" and op.process != "nemesis"
         counts = progress.recorder.outcomes
-        parts += [f"{recent} op/s", " ".join(f"{name} {counts[name]}" for name in OUTCOMES)]
-    return DOT.join(parts)
+        shown = [name for name in OUTCOMES if counts[name] or name != "redirected"]
+        parts += [f"{recent} op/s", " ".join(f"{name} {counts[name]}" for name in shown)]
+    return words.visible(DOT.join(parts))
+
+
+def _leaders(progress: Progress) -> str:
+    """Name the nodes that lead; "" if none ever has. A node that reports a Raft log has a real term: node@term."""
+    watch = progress.watch
+    if watch is None or not any(said["role"] == "leader" for said in watch.observations):
+        return ""
+    leading = [
+        f"{node}@{said['term']}" if said.get("last_log_index") else f"{node} leads"
+        for node, said in watch.status.items()
+        if said["role"] == "leader"
+    ]
+    return ", ".join(leading) or "no leader"
 
 
 class Publisher:

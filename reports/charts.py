@@ -238,7 +238,11 @@ def _say_latency(stretch: Bin) -> str:
 
 
 def _say_throughput(stretch: Bin) -> str:
-    return ", ".join(f"{stretch.counts[outcome]:,} {outcome}" for outcome in OUTCOMES)
+    return ", ".join(
+        f"{stretch.counts[outcome]:,} {outcome}"
+        for outcome in OUTCOMES
+        if stretch.counts[outcome] or outcome == "ok"
+    )
 
 
 def _level(y: float, class_: str) -> Markup:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -48,6 +49,8 @@ def _rows(run: Run) -> Iterator[tuple[str, str]]:
     )
     yield "the cluster can", ", ".join(map(str, facts.get("capabilities") or []))
     yield "errors of faults", "; ".join(map(str, facts.get("errors") or []))
+    restarts = Counter(str(it["node"]) for it in facts.get("restarts") or [])
+    yield "ended and restarted", "; ".join(f"{node}: {count(n, 'time')}" for node, n in restarts.items())
     yield "unexpected exits", "; ".join(words.compact(exit_) for exit_ in facts.get("exits") or [])
 
 
@@ -57,7 +60,9 @@ def _plan(plan: dict[str, Any]) -> str:
     }
     if "seed" in said:
         said["seed"] = str(said["seed"])  # to be copied, so without commas
-    return "; ".join(" ".join(words.figure(name, value)) for name, value in said.items() if value is not None)
+    return "; ".join(
+        " ".join(words.figure(name, value)) for name, value in said.items() if value not in (None, "", {})
+    )
 
 
 def _dict(value: Any) -> dict[str, Any]:

@@ -14,18 +14,22 @@ from markupsafe import Markup
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
+from crosswind.checkers.progress import has_leaders
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
 from crosswind.reports import environment, moments, words
 from crosswind.reports.charts import charts
 from crosswind.reports.cycle import picture
-from crosswind.reports.findings import Finding, Row, counted, find
+from crosswind.reports.findings import Finding, counted, find
 from crosswind.reports.lanes import Mark, between, cluster_chart
 from crosswind.reports.linear import Objects, partial_order
 from crosswind.reports.measure import LEAST_NS, Measured, measure, phases
 from crosswind.reports.moment import AFTER_NS, BEFORE_NS, logs_at, window
 from crosswind.reports.operations import embedded
+from crosswind.reports.output import excerpts
 from crosswind.reports.record import INDEX, LATEST, Run, RunDirectory, load
+from crosswind.reports.rows import Row
+from crosswind.reports.rules import FAILED_CHECK
 from crosswind.reports.spans import fault_end_ns, leader_changes
 from crosswind.reports.svg import TimeScale, element, plot
 from crosswind.reports.template import page_of
@@ -74,10 +78,14 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
                 it,
                 objects,
                 detailed=it.number <= MOST_PICTURES,
-                ordered=objects is not None or "model" not in run.meta,
+                ordered=objects is not None
+                or not ("model" in run.meta or measured.own_workload or it.anomaly.kind == FAILED_CHECK),
             )
             for it in findings
         ],
+        outputs=[excerpts(run, measured, _output_span(measured, it)) for it in findings[:MOST_PICTURES]],
+        last_output=excerpts(run, measured, None) if run.validity is Validity.UNKNOWN else [],
+        redirects=bool(measured.counts.get("redirected")),
         open_findings=OPEN_FINDINGS,
         most_rows=MOST_ROWS,
         most_consequences=MOST_CONSEQUENCES,
@@ -103,6 +111,8 @@ def render(run: Run, *, objects: Objects | None = None, into: Path | None = None
 
 # Only so many findings get pictures: each costs about 50 kB.
 MOST_PICTURES = 5
+# The nodes' output is shown from so long before an anomaly.
+_OUTPUT_BEFORE_NS = 2_000_000_000
 # The kinds of bars in the cluster's lanes.
 LEGEND = (
     *((role, role) for role in ("leader", "candidate", "follower", "up", "down", "paused", "fault")),
@@ -123,6 +133,21 @@ def _scale(measured: Measured) -> TimeScale:
     return TimeScale(first_ns, measured.end_ns, measured.start_ns)
 
 
+def _span(finding: Finding, ns: int, before_ns: int) -> tuple[int, int]:
+    """Return the time around a finding's moment. For lost data it includes all the time in which it was lost."""
+    loss = finding.loss
+    if loss is None:
+        return ns - before_ns, ns + AFTER_NS
+    return min(ns - before_ns, loss.start_ns - BEFORE_NS), max(ns, loss.end_ns) + AFTER_NS
+
+
+def _output_span(measured: Measured, finding: Finding) -> tuple[int, int] | None:
+    if finding.time_ns is None:
+        return None
+    start_ns, end_ns = _span(finding, finding.time_ns, _OUTPUT_BEFORE_NS)
+    return max(start_ns, measured.start_ns), min(end_ns, measured.end_ns)
+
+
 def _pictures(
     measured: Measured, finding: Finding, objects: Objects | None, *, detailed: bool, ordered: bool
 ) -> dict[str, Any]:
@@ -131,7 +156,7 @@ def _pictures(
     cycle = picture(measured, finding.anomaly) if detailed else None
     if not detailed or finding.time_ns is None:
         return {"lanes": None, "window": None, "logs": None, "order": [], "order_title": "", "cycle": cycle}
-    scale = TimeScale(finding.time_ns - BEFORE_NS, finding.time_ns + AFTER_NS, measured.start_ns)
+    scale = TimeScale(*_span(finding, finding.time_ns, BEFORE_NS), measured.start_ns)
     mark = Mark(finding.time_ns, str(finding.number), finding.title)
     told = [(finding.checker, finding.anomaly), *((it.checker, it.anomaly) for it in finding.consequences)]
     seen = [anomaly for checker, anomaly in told if checker == LINEARIZABILITY or anomaly is finding.anomaly]
@@ -156,12 +181,17 @@ def _pictures(
     }
 
 
+def _may_fail_over(measured: Measured) -> bool:
+    return has_leaders(measured.history) and len(measured.nodes) != 1
+
+
 def _headline(run: Run, measured: Measured) -> str:
     proven = sum(window.took_effect for window in measured.faults)
     covered = count(len(measured.calls), "operation")
     if words.plan_of(run.meta):
         changes = count(leader_changes(run.history), "leader change")
-        covered += f", {count(proven, 'fault')} that took effect and {changes}"
+        faults = f"{count(proven, 'fault')} that took effect"
+        covered += f", {faults} and {changes}" if _may_fail_over(measured) else f" and {faults}"
     return words.headline(run.validity, run.verdicts or (), covered, str(run.meta.get("status", "")))
 
 
@@ -184,7 +214,7 @@ def _figures(run: Run, measured: Measured) -> Iterator[tuple[str, str, str]]:
             if measured.faults
             else "none was injected",
         )
-    if plan:
+    if plan and _may_fail_over(measured):
         yield "leader changes", f"{leader_changes(run.history):,}", "after the first leader"
     if measured.timed:
         yield (
@@ -195,7 +225,9 @@ def _figures(run: Run, measured: Measured) -> Iterator[tuple[str, str, str]]:
     if not plan and "model" in run.meta:
         yield "judged as", words.compact(run.meta["model"]), words.compact(run.meta.get("options") or "")
         return
-    shape = f"{words.compact(plan.get('workload', '?'))} on {words.compact(plan.get('cluster', '?'))}"
+    system = plan.get("system") or "orchestrator"
+    where = plan.get("cluster", "?") if system == "orchestrator" else system
+    shape = f"{words.compact(plan.get('workload', '?'))} on {words.compact(where)}"
     yield "seed", words.compact(run.meta.get("seed")), shape
     commit, detail = environment.commit(run.meta)
     if commit != "unknown":
@@ -224,7 +256,8 @@ def _dict(value: Any) -> dict[str, Any]:
 
 def _evidence(verdict: Verdict) -> list[tuple[str, str]]:
     """Return a verdict's evidence as texts, such as ("bound", "15 s") for {"bound_s": 15}."""
-    return [words.figure(name, value) for name, value in verdict.evidence.items()]
+    shown = {name: value for name, value in verdict.evidence.items() if value not in (None, "", [], {})}
+    return [words.figure(name, value) for name, value in shown.items() if name != "own"]
 
 
 def _faults(measured: Measured) -> Iterator[dict[str, Any]]:

@@ -89,7 +89,7 @@ def cluster_chart(
         height,
         *body,
         mark_lines(scale, marks, y - 4),
-        label="Faults, roles of the nodes and workers over time",
+        label="Faults and the states of the nodes over time",
     )
     gutter = element(
         "svg", *labels, width=GUTTER_WIDTH, height=f"{height:g}", class_="gutter", aria_hidden="true"
@@ -238,7 +238,7 @@ def _role_bar(measured: Measured, scale: TimeScale, span: Span, rivals: set[int]
     title = f"{span.state}{term}, {between(measured, span.start_ns, span.end_ns)}"
     title += "; another node was leader of the same term" if rival else ""
     term_label = "" if span.term is None else f"term {span.term}"
-    label = "down" if span.state == "down" else term_label
+    label = span.state if span.term is None else term_label
     if span.term is not None and not _fits(scale, span, label):
         label = str(span.term)
     return _bar(scale, span, (4, 28), f"{span.state}{' rival' if rival else ''}", title, label=label)

@@ -13,8 +13,8 @@ from crosswind.checkers.models.append import APPEND
 from crosswind.checkers.models.register import CAS_REGISTER
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import Row, call_row
 from crosswind.reports.measure import Measured
+from crosswind.reports.rows import Row, call_row
 
 # The search gives up after this many configurations: then no order is shown, since a longer one may fit.
 _MOST = 20_000

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import pairwise
 from typing import Any
@@ -14,7 +14,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from crosswind.checkers.history import Call, FaultWindow, History, HistoryError
+from crosswind.checkers.history import NEMESIS, Call, FaultWindow, History, HistoryError
+from crosswind.checkers.progress import has_leaders
 from crosswind.reports import words
 
 # The time axis of a run without any evidence.
@@ -39,7 +40,7 @@ class Measured:
     starts_ns, took_ns: when each call began, and how long it took; -1: it never completed
     outcomes: each call's outcome, as a position in OUTCOMES
     counts: the number of calls by outcome; a call that never completed counts as info
-    faults: the nemesis' operations, in order of injection
+    faults: the nemesis' operations, in order of injection, named as reports show them, such as "kill:api"
     problem: why the history cannot be paired up; None where it can. There are no calls or faults then
     """
 
@@ -74,6 +75,15 @@ class Measured:
     def nodes(self) -> list[str]:
         """Return the control-plane nodes in the harness' order, or else those with an event log."""
         return [str(node) for node in self.history.facts.get("nodes") or sorted(self.history.events)]
+
+    @property
+    def own_workload(self) -> bool:
+        """Return whether the operations are the user's own, so that their names and values may mean anything."""
+        return bool(self.history.facts.get("own_workload"))
+
+    def describe(self, call: Call, most: int = 200) -> str:
+        """Describe one of the run's operations in at most so many characters."""
+        return words.describe_call(call, most, own=self.own_workload)
 
     def at(self, ns: int) -> str:
         """Return a moment on the run's own axis, such as "12.345 s"; "" without times."""
@@ -131,7 +141,9 @@ def _faults(history: History) -> list[FaultWindow]:
     """Return the faults that our nemesis recorded, or those that a reader of another format recognised."""
     found = history.facts.get("faults")
     if found is None:
-        return list(history.faults())
+        steps = [op.value for op in history.ops if op.process == NEMESIS and isinstance(op.value, dict)]
+        aims = {step.get("step"): f":{step['aim']}" for step in steps if step.get("aim")}
+        return [_as_shown(history, fault, aims.get(fault.step, "")) for fault in history.faults()]
     return [
         FaultWindow(
             step,
@@ -147,6 +159,16 @@ def _faults(history: History) -> list[FaultWindow]:
         )
         for step, one in enumerate(found)
     ]
+
+
+def _as_shown(history: History, fault: FaultWindow, aim: str) -> FaultWindow:
+    target = words.target(fault.target, leaders=has_leaders(history))
+    summary = (
+        target + fault.summary.removeprefix(fault.target)
+        if fault.summary.startswith(fault.target)
+        else fault.summary
+    )
+    return replace(fault, nemesis=fault.nemesis + aim, target=target, summary=summary)
 
 
 def _time_range(history: History, time_zero_ns: int | None) -> tuple[int, int]:

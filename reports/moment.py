@@ -10,8 +10,9 @@ from typing import Any
 from crosswind.checkers.raft.node_log import NodeLog
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import Finding, log_indices
+from crosswind.reports.findings import Finding
 from crosswind.reports.measure import Measured
+from crosswind.reports.rows import log_indices
 
 Event = dict[str, Any]
 BEFORE_NS, AFTER_NS = 300_000_000, 150_000_000

@@ -18,7 +18,8 @@ def embedded(measured: Measured) -> str:
     """Return gzip-compressed JSON in base64; "" if nothing is known about the nodes. Times are µs since the
     run's start.
 
-    nodes: for each its name, roles as [from, state, term], pauses as [from, to], and commit indices as columns
+    nodes: for each its name, its kind (such as "api") if they differ, roles as [from, state, term],
+           pauses as [from, to], and commit indices as columns
     cuts:  [from, to, [[source, target] as positions in nodes, …]]
     faults: [from, to, text]
     """
@@ -29,9 +30,11 @@ def embedded(measured: Measured) -> str:
     def us(ns: int) -> int:
         return (ns - measured.start_ns) // 1000
 
+    kinds = measured.history.facts.get("roles") or {}
     nodes = [
         {
             "name": name,
+            "kind": kinds.get(name) if len({*kinds.values()}) > 1 else None,
             "roles": [[us(ns), state, term] for ns, state, term in _roles(role_spans(measured, name))],
             "paused": [
                 [us(span.start_ns), us(span.end_ns)]

@@ -32,7 +32,7 @@ def embedded(measured: Measured) -> str:
     """
     # Without times, an operation's place in the history counts as a second.
     factor, divisor = (1, 1000) if measured.timed else (1_000_000, 1)
-    texts, numbers, names = _texts(measured.calls)
+    texts, numbers, names = _texts(measured.calls, own=measured.own_workload)
     processes: dict[Any, int] = {}
     process = [processes.setdefault(call.invoke.process, len(processes)) for call in measured.calls]
     endings: dict[tuple[int, str | None], int] = {}
@@ -78,7 +78,7 @@ def _differences(values: Any) -> Numbers:
     return found
 
 
-def _texts(calls: Sequence[Call]) -> tuple[list[int], list[int], list[str | list[str]]]:
+def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], list[str | list[str]]]:
     """Describe each operation: return the position of its text, its number, and the texts.
 
     Most writes of a run differ only in their number, so that their text is made once for each object."""
@@ -101,10 +101,10 @@ def _texts(calls: Sequence[Call]) -> tuple[list[int], list[int], list[str | list
             if shape not in known:
                 known[shape] = len(names)
                 sample = Call(replace(invoke, value=[value[0], _SAMPLE]), None)
-                parts = words.describe_call(sample, _MOST_CHARACTERS).split(str(_SAMPLE))
+                parts = words.describe_call(sample, _MOST_CHARACTERS, own=own).split(str(_SAMPLE))
                 names.append(parts if len(parts) == 2 else parts[0])
         else:
-            shape = words.describe_call(call, _MOST_CHARACTERS)
+            shape = words.describe_call(call, _MOST_CHARACTERS, own=own)
             if shape not in known:
                 known[shape] = len(names)
                 names.append(shape)

@@ -18,7 +18,6 @@ from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.transactions.judge import dependency_graph
 from crosswind.checkers.transactions.micro_ops import to_columns
 from crosswind.checkers.verdict import Dependency
-from crosswind.reports import words
 from crosswind.reports.measure import OUTCOMES, Measured, bins, completed, measure, nice_width_ns
 from crosswind.reports.record import Run
 from crosswind.reports.spans import fault_end_ns, role_spans
@@ -158,7 +157,7 @@ def _transactions(run: Run, measured: Measured) -> Figure | None:
     more = f"; {left_out:,} more are not shown" if left_out else ""
     axes.set_title(f"Transactions: an arrow leads to the one that must come later{more}", loc="left")
     place = nx.spring_layout(nx.Graph(graph), k=1.6 / len(graph) ** 0.5, iterations=300, seed=1)
-    texts = {call.invoke.index: words.describe_call(call, 40) for call in measured.calls}
+    texts = {call.invoke.index: measured.describe(call, 40) for call in measured.calls}
     in_cycle = {(step.source, step.target) for step in (cycles[0] if cycles else ())}
     nx.draw_networkx_nodes(
         graph, place, ax=axes, node_size=500, edgecolors="#5a616c",

@@ -8,6 +8,7 @@ from itertools import pairwise
 from typing import Any
 
 from crosswind.checkers.history import FaultWindow, History
+from crosswind.checkers.progress import has_leaders
 from crosswind.reports.measure import Measured, all_events
 
 _Event = dict[str, Any]
@@ -15,7 +16,7 @@ _Event = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """From start_ns to end_ns, `state` held: for a node follower, candidate, leader or down, with its term
+    """From start_ns to end_ns, `state` held: for a node follower, candidate, leader, up or down, with its term
     where it has one; for a fault on a node paused or touched; for a worker what its leader said of it."""
 
     start_ns: int
@@ -61,8 +62,9 @@ def leaderships(history: History) -> list[Leadership]:
 
 
 def leader_changes(history: History) -> int:
-    """Return how often a node became leader after the first one."""
-    return max(0, len(leaderships(history)) - 1)
+    """Return how often a node became leader after the first one, or with shards, after the first ones."""
+    won = leaderships(history)
+    return sum(it.time_ns > won[0].time_ns for it in won)
 
 
 def role_spans(measured: Measured, node: str) -> list[Span]:
@@ -85,16 +87,28 @@ def role_spans(measured: Measured, node: str) -> list[Span]:
     return [span for span in spans if span.end_ns > span.start_ns]
 
 
+def leaders_at(measured: Measured, ns: int) -> list[tuple[str, Span]]:
+    """Return the nodes that lead at a moment, each with its time as leader."""
+    return [
+        (node, span)
+        for node in measured.nodes
+        for span in role_spans(measured, node)
+        if span.state == "leader" and span.start_ns <= ns < span.end_ns
+    ]
+
+
 def _seen_roles(measured: Measured, node: str) -> list[Span]:
     """Return the roles that the harness saw. A node whose process ended is down until it answers again, and one that is
     paused keeps its role. For any other time without an answer there is no span."""
     seen = measured.history.observations
-    roles = {said["time_ns"]: str(said["role"]) for said in seen if said["node"] == node}
+    led = has_leaders(measured.history)  # older runs call nodes followers even without leaders
+    roles = {said["time_ns"]: str(said["role"]) if led else "up" for said in seen if said["node"] == node}
     harm = [(window, state_of(window, node)) for window in measured.faults]
     ended = [(w.injected_ns, w.heal_ns or measured.end_ns) for w, state in harm if state == "down"]
     ended += [
         (it["time_ns"], it["time_ns"] + 1)
-        for it in measured.history.facts.get("exits") or []
+        for ends in ("exits", "restarts")
+        for it in measured.history.facts.get(ends) or []
         if it["node"] == node
     ]
     paused = [(w.injected_ns, fault_end_ns(measured, w)) for w, state in harm if state == "paused"]

@@ -12,10 +12,11 @@ from typing import Any
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.checkers.words import count
-from crosswind.reports import words
-from crosswind.reports.findings import Finding, Row, counted, find
+from crosswind.reports import isolation, words
+from crosswind.reports.findings import Finding, counted, find
 from crosswind.reports.measure import Measured, measure
 from crosswind.reports.record import Run, load
+from crosswind.reports.rows import Row
 from crosswind.reports.spans import leader_changes
 
 # A failure is written for a narrow terminal, since its text also goes to files.
@@ -24,8 +25,12 @@ MOST_ROWS = 3
 _OUTCOME_WIDTH = 30
 # A list in a message: its first two elements, and how many it has.
 _LONG_LIST = re.compile(r"(\[[^][,]*, [^][,]*,)[^][]*?( … [\d,]+ in all\])")
+# A list that a transaction read, and its last element.
+_LIST_READ = re.compile(r"(?<= as )\[[^][]{12,} ([^][ ]+)\]")
 _COLOURS = {Validity.YES: "32", Validity.NO: "31;1", Validity.UNKNOWN: "33", Validity.VACUOUS: "35"}
 _HEADINGS = ("run", "verdict", "ok", "redirected", "fail", "info", "leader changes", "time", "report")
+# Columns that are left out where they are 0 in every run, as in systems without leaders.
+_OF_LEADERS = ("redirected", "leader changes")
 _RIGHT = frozenset(_HEADINGS[2:-1])
 
 
@@ -34,9 +39,11 @@ def paint(text: str, validity: Validity, *, colour: bool) -> str:
     return f"\x1b[{_COLOURS[validity]}m{text}\x1b[0m" if colour else text
 
 
-def verdict_lines(verdicts: Sequence[Verdict], *, colour: bool = False) -> str:
+def verdict_lines(
+    verdicts: Sequence[Verdict], *, colour: bool = False, history: History | None = None
+) -> str:
     """Return a line per checker with its mark, verdict, name and result, and below it the first anomaly of
-    each kind."""
+    each kind. With the history, failed transactions also get the strongest model that holds."""
     wide = max((len(verdict.checker) for verdict in verdicts), default=0)
     lines = []
     for verdict in verdicts:
@@ -48,13 +55,18 @@ def verdict_lines(verdicts: Sequence[Verdict], *, colour: bool = False) -> str:
         for kind in kinds:
             first = next(anomaly for anomaly in verdict.anomalies if anomaly.kind == kind)
             more = f" (and {total[kind] - 1:,} more of this kind)" if total[kind] > 1 else ""
-            lines.append(f"    {words.visible(kind)}: {words.readable(first.message)}{more}")
+            common = isolation.name_of(verdict, first)
+            also = f" ({common})" if common.replace(" ", "-") not in ("", kind) else ""
+            lines.append(f"    {words.visible(kind + also)}: {words.readable(first.message)}{more}")
+        if history is not None and (holds := isolation.what_holds(history, verdict)):
+            lines.append(f"    {holds}")
     return "\n".join(lines)
 
 
 def failure(path: Path, *, colour: bool = False) -> str:
     """Say in at most ten lines of a narrow terminal why the run in `path` does not pass: the reason, the operations,
-    the leader and the faults at that moment, the report, and how to run it again. Raises RecordError."""
+    the leader and the faults at that moment, the report, and how to run it again. Only a long remedy takes more
+    lines. Raises RecordError."""
     run = load(path)
     measured, findings = findings_of(run)
     command, expectation = words.reproduction(run.meta)
@@ -90,17 +102,20 @@ def findings_of(run: Run) -> tuple[Measured, list[Finding]]:
 
 def story(finding: Finding, room: int = 6) -> list[str]:
     """Describe a finding in so many lines."""
-    most = 3 if room > 5 else 2
+    holds = _wrapped(finding.holds, 2)
+    room -= len(holds)
+    reserved = len(_wrapped(finding.context, 2 if finding.loss else 1))
+    most = max(2, room - reserved - min(2, len(finding.rows)))
     headline = finding.headline
     if len(_wrapped(headline)) > most:  # its end often is the proof
-        headline = _LONG_LIST.sub(r"\1\2", headline)
+        headline = _LIST_READ.sub(r"[… \1]", _LONG_LIST.sub(r"\1\2", headline))
     said = _wrapped(headline, most)
-    rows = finding.first_rows(max(0, min(MOST_ROWS, room - len(said) - 1)))
+    rows = finding.first_rows(max(0, min(MOST_ROWS, room - len(said) - reserved)))
     left = max(1, room - len(said) - len(rows))
     context = finding.context
     if len(_wrapped(context)) > left:
         context = re.sub(r", for [^),]*", "", context)  # how long each leader has led
-    return [*said, *_table(rows), *_wrapped(context, left)]
+    return [*said, *_table(rows), *holds, *_wrapped(context, left)]
 
 
 def _wrapped(text: str, most: int | None = None) -> list[str]:
@@ -125,12 +140,15 @@ def _reasons(run: Run, measured: Measured, room: int) -> list[str]:
     doubts = [verdict for verdict in run.verdicts or () if verdict.valid is not Validity.YES]
     if not doubts:
         status = str(run.meta.get("status", ""))
-        return _wrapped(f"{outcome}  {words.headline(run.validity, run.verdicts or (), '', status)}", room)
+        return _wrapped(
+            f"{outcome}  {words.headline(run.validity, run.verdicts or (), '', words.readable(status))}"
+        )
     doubts.sort(key=lambda verdict: verdict.valid is not run.validity)
     lines: list[str] = []
     for at, verdict in enumerate(doubts):
         reason = f"{verdict.checker}: {words.readable(verdict.summary)}"
-        said = _wrapped(f"{outcome}  {reason}" if at == 0 else f"{reason} ({verdict.valid.value})", 3)
+        # The first reason is never cut: it ends with the remedy.
+        said = _wrapped(f"{reason} ({verdict.valid.value})", 3) if at else _wrapped(f"{outcome}  {reason}")
         if lines and len(lines) + len(said) + (at + 1 < len(doubts)) > room:
             return [*lines, f"and {count(len(doubts) - at, 'other checker')}"]
         lines += said
@@ -152,7 +170,13 @@ def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: b
         figures = [f"{row.get(name, 0):,}" for name in (*_HEADINGS[2:6], "leader_changes")]
         outcome = words.OUTCOME[Validity(row["verdict"])]
         cells.append([row["run"], outcome, *figures, f"{row['duration_s']:.1f} s", str(row["report"])])
-    right = [i for i, heading in enumerate(_HEADINGS) if heading in _RIGHT]
+    kept = [
+        i
+        for i, name in enumerate(_HEADINGS)
+        if name not in _OF_LEADERS or any(row[i] != "0" for row in cells[1:])
+    ]
+    cells = [[row[i] for i in kept] for row in cells]
+    right = [i for i, heading in enumerate(cells[0]) if heading in _RIGHT]
     lines, last = _aligned(cells, right), []
     if max(map(len, lines)) > width:
         lines = _aligned([row[:-1] for row in cells], right)

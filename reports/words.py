@@ -137,9 +137,19 @@ def readable(message: str) -> str:
     return visible(message)
 
 
-def describe_call(call: Call, most: int = _TEXT_LIMIT) -> str:
-    """Describe an operation, such as "append 41 to k3" or "read k3 → [40, 41]"."""
-    return shorten(_described(call), most)
+def describe_call(call: Call, most: int = _TEXT_LIMIT, *, own: bool = False) -> str:
+    """Describe an operation, such as "append 41 to k3" or "read k3 → [40, 41]". own: of a user's own workload"""
+    return shorten(_own(call, most) if own else _described(call), most)
+
+
+def _own(call: Call, most: int) -> str:
+    """Describe a user's operation, such as "pay 17 → true". Its completion repeats the argument before the result."""
+    f, asked, done = call.invoke.f, call.invoke.value, call.completion
+    said = f if asked is None else f"{f} {_compact(asked)}"
+    if done is None or done.type != "ok" or done.value == asked:
+        return said
+    paired = asked is not None and isinstance(done.value, list) and len(done.value) == 2
+    return f"{shorten(said, most * 2 // 3)} → {_compact(done.value[1] if paired else done.value)}"
 
 
 def _described(call: Call) -> str:
@@ -183,13 +193,19 @@ def describe_outcome(call: Call) -> str:
     return ", ".join(part for part in (completion.type, index, shorten(completion.error or "")) if part)
 
 
-def describe_nemesis(op: Op) -> str:
+def target(planned: str, *, leaders: bool) -> str:
+    """Name a fault's target. In a system without leaders, a fault planned for the leader hits any one node."""
+    return planned if leaders else re.sub(r"(?<![^ -])(leader|follower)$", "one", planned)
+
+
+def describe_nemesis(op: Op, *, leaders: bool = True) -> str:
     """Describe a nemesis operation, such as "partition: inject isolate-leader on cp-aws-1; held back 812
     bytes"."""
     value = op.value if isinstance(op.value, dict) else {"summary": compact(op.value)}
     where = f" on {', '.join(map(str, value['nodes']))}" if value.get("nodes") else ""
     summary = f"; {value['summary']}" if value.get("summary") else ""
-    return f"{op.f}: {value.get('action', '')} {value.get('target', '')}{where}{summary}"
+    hit = target(str(value.get("target", "")), leaders=leaders)
+    return f"{op.f}: {value.get('action', '')} {hit}{where}{summary}"
 
 
 def describe_event(event: dict[str, Any]) -> str:

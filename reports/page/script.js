@@ -151,7 +151,8 @@
     const picture = draw("svg", { viewBox: "0 0 460 300", class: "links", role: "img", "aria-label": "Nodes and the links between them" });
     const table = make("table"), rows = make("tbody"), active = make("p", "", "note"), side = make("div");
     const head = make("tr");
-    for (const name of ["node", "role", "term", "commit index"]) head.append(make("th", name));
+    const raft = nodes.some(({ roles }) => roles.some(([, , term]) => term !== null)), kinds = !raft && nodes.some(({ kind }) => kind);
+    for (const name of ["node", ...(kinds ? ["role"] : []), ...(raft ? ["role", "term", "commit index"] : ["state"])]) head.append(make("th", name));
     table.createTHead().append(head);
     table.append(rows);
     side.append(table, active);
@@ -194,12 +195,12 @@
       for (const [i, node] of nodes.entries()) {
         const { role, paused, term, commit } = states[i], [x, y] = places[i], shown = paused ? `${role}, paused` : role;
         const dot = draw("g", { class: `place is-${role}${paused ? " is-stopped" : ""}` });
-        dot.append(draw("circle", { cx: x, cy: y, r: 27 }), draw("text", { x, y, dy: "0.35em", class: "inside" }, term === null ? "–" : `term ${term}`),
+        dot.append(draw("circle", { cx: x, cy: y, r: 27 }), draw("text", { x, y, dy: "0.35em", class: "inside" }, !raft ? role : term === null ? "–" : `term ${term}`),
           draw("text", { x, y: y + (y > 150 ? 44 : -36) }, node.name));
         picture.append(dot);
         const row = make("tr");
-        for (const text of [node.name, shown, term ?? "–", commit ?? "–"]) row.append(make("td", text));
-        row.cells[1].className = `role ${role}`;
+        for (const text of [node.name, ...(kinds ? [node.kind] : []), shown, ...(raft ? [term ?? "–", commit ?? "–"] : [])]) row.append(make("td", text));
+        row.cells[kinds ? 2 : 1].className = `role ${role}`;
         rows.append(row);
       }
       const faulty = faults.filter(([from, to]) => from <= now && now < to).map(([, , text]) => text);

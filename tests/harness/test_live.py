@@ -19,6 +19,10 @@ from crosswind.harness.recorder import Recorder
 from crosswind.harness.trial import Progress
 
 
+def watching(status):
+    return SimpleNamespace(status=status, observations=[*status.values()])
+
+
 def progress() -> Progress:
     recorder = Recorder()
     for process in range(3):
@@ -26,7 +30,7 @@ def progress() -> Progress:
     recorder.complete(0, "ok", "append", ["k", 0], "cp-aws-1", witness=3)
     recorder.complete(1, "info", "append", ["k", 1], "cp-aws-1", error="timed out")
     recorder.complete(2, "fail", "append", ["k", 2], "cp-aws-1", error="not the leader")
-    watch: Any = SimpleNamespace(leader=("cp-gcp-1", 4))
+    watch = watching({"cp-gcp-1": {"role": "leader", "term": 4, "last_log_index": 9}})
     harm: Any = SimpleNamespace(now=["pause leader"])
     began_ns = time.monotonic_ns() - 12_000_000_000
     return Progress(Plan("append", ("pause",), 7), "load", began_ns, recorder, watch, harm)
@@ -41,7 +45,17 @@ def test_the_line_shows_time_operations_leader_and_faults() -> None:
 
 def test_the_line_of_a_run_that_has_just_started() -> None:
     said = describe(Progress(Plan("append", ("none",), 7), began_ns=time.monotonic_ns()))
-    assert said == "append-none-local-s7 · 0s · start · no leader"
+    assert said == "append-none-local-s7 · 0s · start"
+
+
+def test_the_line_has_only_the_leaders_that_a_system_has():
+    now = progress()
+    now.watch = watching({"a": {"role": "up", "term": 0}})
+    assert " · load · fault: pause one · " in describe(now)
+    now.watch = watching({"a": {"role": "leader", "term": 1}, "b": {"role": "leader", "term": 2}})
+    assert " · a leads, b leads · fault: pause leader · " in describe(now)
+    now.watch.status = {}
+    assert " · no leader · " in describe(now)
 
 
 def until(condition: Callable[[], bool]) -> None:

@@ -1,0 +1,70 @@
+"""The strongest consistency models that a history satisfies, and the common names of its anomalies."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from crosswind.checkers.linear.operations import Limits
+from crosswind.checkers.transactions.columns import TransactionColumns
+from crosswind.checkers.transactions.consistency import ANOMALIES, MODELS, forbids, model_of
+from crosswind.checkers.transactions.judge import judge_columns
+from crosswind.checkers.verdict import Anomaly
+
+# These are judged as serializable and as consistent-view.
+_SYNONYMS = ("repeatable-read", "parallel-snapshot-isolation")
+_COMMON_NAMES = {
+    "G0": "dirty write",
+    "G1a": "aborted read",
+    "G1b": "intermediate read",
+    "G1c": "circular information flow",
+    "G-single-item": "read skew",
+    "G-single-item-process": "stale read",
+    "G-single-item-realtime": "stale read",
+    "G2-item": "write skew",
+    "internal": "own write not read",
+    "non-repeatable-read": "non-repeatable read",
+}
+
+
+class Strongest(NamedTuple):
+    """Models that hold, none of which implies another. complete: whether all stronger ones are refuted."""
+
+    models: list[str]
+    complete: bool
+
+
+def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits) -> Strongest:
+    """Judge the models that the known kinds of anomalies allow, strongest first.
+
+    A checker stops at its first anomalies, so they cannot tell what holds. Each model returned has a verified order.
+    """
+    found = {kind for kind in known if kind in ANOMALIES}
+    names = [name for name in MODELS if name not in _SYNONYMS]
+    holding: list[str] = []
+    complete = True
+    for name in sorted(names, key=lambda name: -sum(_implies(name, other) for other in names)):
+        if any(forbids(name, kind) for kind in found) or any(_implies(held, name) for held in holding):
+            continue
+        outcome = judge_columns(columns, name, Limits.of(limits.left_s() / 2, limits.memory_bytes))
+        if outcome.found:
+            found.update(anomaly.kind for anomaly in outcome.found)
+        elif outcome.unknown or outcome.vacuous:
+            complete = False
+        else:
+            holding.append(name)
+    return Strongest(holding, complete)
+
+
+def _implies(one: str, other: str) -> bool:
+    a, b = model_of(one), model_of(other)
+    return a.time >= b.time and a.includes(b.rule)
+
+
+def common_name(anomaly: Anomaly) -> str:
+    """Return an anomaly's usual name, such as "write skew", or Adya's if it has no other."""
+    kind = anomaly.kind
+    relations = sorted(step.relation.partition(" ")[0] for step in anomaly.cycle)
+    if kind == "G-nonadjacent-item" and relations == ["rw", "rw", "wr", "wr"]:
+        return "long fork"
+    return _COMMON_NAMES.get(kind, kind if kind.startswith("G") else kind.replace("-", " "))

@@ -1,0 +1,89 @@
+"""The leaders and faults at the time of an anomaly, in words."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from crosswind.checkers.history import FaultWindow
+from crosswind.checkers.progress import has_leaders
+from crosswind.checkers.verdict import Anomaly
+from crosswind.reports import words
+from crosswind.reports.measure import Measured
+from crosswind.reports.rows import calls_named
+from crosswind.reports.spans import fault_end_ns, leaders_at
+
+_LOST = ("lost", "lost-element", "lost-append", "lost-write", "lost-cas")
+_FAULTS_NAMED = 3
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """The time in which data was lost. since: what happened to the data at its start, "last seen" or "written"."""
+
+    start_ns: int
+    end_ns: int
+    since: str
+
+
+def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
+    """Return the time from the last proof of some data to the operation that lacks it; None if no data was lost."""
+    calls = calls_named(measured, anomaly) if anomaly.kind in _LOST and measured.timed else []
+    if not calls:
+        return None
+    proof, lacking, since = calls[0], calls[-1], "written"
+    if (
+        checker == "set-full"
+    ):  # it lists the add, the last read with the element if any, and a read without it
+        lacking = measured.by_index.get(anomaly.ops[-1], lacking)
+        shown = measured.by_index.get(anomaly.ops[1]) if len(anomaly.ops) > 2 else None
+        if shown is not None and shown.invoke.time_ns <= lacking.invoke.time_ns:
+            proof, since = shown, "last seen"
+    # An element that never leaves a queue has no operation that lacks it.
+    done = lacking.completion if lacking.invoke.f != calls[0].invoke.f or since == "last seen" else None
+    return Loss(proof.invoke.time_ns, measured.end_ns if done is None else done.time_ns, since)
+
+
+def leaders(measured: Measured, ns: int) -> str:
+    """Name the leaders at a moment; "" if the system has none or the history does not tell."""
+    history = measured.history
+    if not has_leaders(history) or not (history.events or history.observations):
+        return ""
+    found = [
+        f"{node} ({'' if span.term is None else f'term {span.term}, '}for {words.duration(ns - span.start_ns)})"
+        for node, span in leaders_at(measured, ns)
+    ]
+    return f"leader{'s' if len(found) > 1 else ''}: {', '.join(found) or 'none'}"
+
+
+def faults_at(measured: Measured, ns: int) -> str:
+    """Name the active faults at a moment, or else the last one before it."""
+    active = _overlapping(measured, ns, ns)
+    return f"active faults: {'; '.join(_fault(measured, it) for it in active) or _none(measured, ns)}"
+
+
+def faults_during(measured: Measured, loss: Loss) -> str:
+    """Name the faults that may have caused a loss, the earliest first."""
+    faults = _overlapping(measured, loss.start_ns, loss.end_ns)
+    named = [f"{_fault(measured, it)} at {measured.at(it.inject_ns)}" for it in faults[:_FAULTS_NAMED]]
+    if len(faults) > len(named):
+        named.append(f"and {len(faults) - len(named):,} more")
+    said = "; ".join(named) or _none(measured, loss.start_ns)
+    return f"faults since it was {loss.since} at {measured.at(loss.start_ns)}: {said}"
+
+
+def _overlapping(measured: Measured, start_ns: int, end_ns: int) -> list[FaultWindow]:
+    return [it for it in measured.faults if it.inject_ns <= end_ns and start_ns <= fault_end_ns(measured, it)]
+
+
+def _none(measured: Measured, ns: int) -> str:
+    over = [fault for fault in measured.faults if fault_end_ns(measured, fault) < ns]
+    if not over:
+        return "none"
+    last = max(over, key=lambda fault: fault_end_ns(measured, fault))
+    return f"none, {words.duration(ns - fault_end_ns(measured, last))} after {_fault(measured, last)}"
+
+
+def _fault(measured: Measured, fault: FaultWindow) -> str:
+    some = fault.nodes and not set(fault.nodes) >= {*measured.nodes}
+    on = f" on {', '.join(fault.nodes)}" if some else ""
+    return words.visible(f"{fault.nemesis} {fault.target}".strip() + on)

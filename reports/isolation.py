@@ -1,0 +1,40 @@
+"""Transactions that break their consistency model: the anomaly's common name, and the model that still holds."""
+
+from __future__ import annotations
+
+from crosswind.checkers.history import History, HistoryError
+from crosswind.checkers.linear.operations import Limits
+from crosswind.checkers.transactions import KINDS
+from crosswind.checkers.verdict import Anomaly, Verdict
+
+# CPU time for all weaker models together, and the longest history (invocations and completions) that is tried.
+_BUDGET_S, _MOST_OPS = 6.0, 200_000
+
+
+def name_of(verdict: Verdict, anomaly: Anomaly) -> str:
+    """Return the common name of an anomaly of transactions; "" for any other anomaly."""
+    if verdict.evidence.get("kind") not in KINDS:
+        return ""
+    from crosswind.checkers.transactions.strongest import common_name
+
+    return common_name(anomaly)
+
+
+def what_holds(history: History, verdict: Verdict) -> str:
+    """Name the strongest models that hold for transactions that failed; "" if none is proven."""
+    kind = verdict.evidence.get("kind", "")
+    if kind not in KINDS or not verdict.anomalies or len(history.ops) > _MOST_OPS:
+        return ""
+    from crosswind.checkers.transactions.micro_ops import to_columns
+    from crosswind.checkers.transactions.strongest import strongest
+
+    try:
+        columns = to_columns(history, kind, verdict.evidence.get("initial"))
+    except HistoryError:
+        return ""
+    models, complete = strongest(columns, (it.kind for it in verdict.anomalies), Limits.of(_BUDGET_S))
+    if not models:
+        return ""
+    if not complete:
+        return f"holds at least: {', '.join(models)}"
+    return f"strongest {'model that holds' if len(models) == 1 else 'models that hold'}: {', '.join(models)}"
