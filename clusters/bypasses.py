@@ -20,9 +20,11 @@ from crosswind.clusters.owners import Owners
 
 SURVEY_S = 0.25
 # While a link is harmed, and otherwise: the shortest pause between samples, and their largest share of a core.
-CLOSELY, LOOSELY = (0.002, 0.2), (0.1, 0.02)
+CLOSELY, LOOSELY = (0.001, 0.2), (0.1, 0.02)
 # Nodes may use a new port for each transfer; more sentences than these tell nothing new.
 MOST_SENTENCES = 8
+# A setuid helper that ends sooner than this is not taken for a server.
+HIDDEN_S = 1.0
 WILDCARDS = ("0.0.0.0", "::")
 
 
@@ -35,6 +37,7 @@ class Bypasses:
         self._listeners: dict[Address, str] = {}
         self._named: dict[str, str] = {}  # {Unix socket's name: node}
         self._holders: dict[int, str | None] = {}  # {inode: node}, since the last survey
+        self._hidden: dict[tuple[int, str], float] = {}  # {(pid, node): since when}
         # For listeners on ports that the class does not name: the ended connections from before they listened,
         # and those listeners that a client or the node itself was seen to call.
         self._earlier: dict[Address, set[sockets.Inet]] = {}
@@ -60,8 +63,12 @@ class Bypasses:
         try:
             if survey:
                 self._survey()
-            self._sample_unix()
-            self._sample_tcp()
+            # Listing connections takes longer than a short one lasts, so the owners are noted first.
+            held = self._owners.glance()
+            if survey or not held.items() <= self._holders.items():
+                self._holders |= held
+                self._sample_unix()
+                self._sample_tcp()
             if ended:
                 self._trace()
         except OSError as error:
@@ -79,7 +86,18 @@ class Bypasses:
             " bind the nodes' outgoing sockets to the host of node.listen",
         )
 
+    def _note_hidden(self) -> None:
+        now_s = time.monotonic()
+        self._hidden = {process: self._hidden.get(process, now_s) for process in self._owners.hidden()}
+        for (pid, node), since_s in self._hidden.items():
+            if now_s - since_s > HIDDEN_S:
+                self._seen[""] = (
+                    f"only root may see the sockets of process {pid} of {node}, so its connections pass all faults;"
+                    " run Crosswind as root, or the program without setuid and file capabilities"
+                )
+
     def _survey(self) -> None:
+        self._note_hidden()
         listeners, udp, unix = sockets.tcp(sockets.LISTENING), list(sockets.udp()), list(sockets.unix())
         self._holders = {}
         holders = self._find([each.inode for each in listeners + udp] + [each.inode for each in unix])

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping
+from pathlib import Path
 
 
 class Owners:
@@ -29,12 +30,34 @@ class Owners:
                         return found
         return found
 
+    def glance(self) -> dict[int, str]:
+        """Return {inode: node} for all sockets of the processes that are known already."""
+        return {
+            int(file[len("socket:[") : -1]): node
+            for pid, node in self._known.items()
+            for file in _files(pid)
+            if file.startswith("socket:[")
+        }
+
+    def hidden(self) -> set[tuple[int, str]]:
+        """Return (pid, node) of the running processes whose sockets only root may see."""
+        self._known = self._members()
+        return {(pid, node) for pid, node in self._known.items() if _is_hidden(pid)}
+
     def _processes(self) -> Iterator[tuple[int, str]]:
         """Yield the known processes first: a short connection may end while the new ones are listed."""
         known = self._known
         yield from known.items()
         self._known = self._members()
         yield from self._known.items() - known.items()
+
+
+def _is_hidden(pid: int) -> bool:
+    try:
+        # A zombie's files cannot be read either, but it has no command line.
+        return not os.access(f"/proc/{pid}/fd", os.R_OK) and bool(Path(f"/proc/{pid}/cmdline").read_bytes())
+    except OSError:
+        return False
 
 
 def _files(pid: int) -> Iterator[str]:

@@ -191,5 +191,5 @@ def test_a_caller_that_has_closed_does_not_pass_a_cut_unnoticed():
 
 
 async def until_held(lab):
-    while not any(link["held_bytes"] for link in lab.doors.facts(TO_A).values()):  # noqa: ASYNC110
+    while not any(link["held_bytes"] for link in lab.doors.facts(TO_A).values()):
         await asyncio.sleep(0.01)
