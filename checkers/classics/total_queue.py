@@ -177,6 +177,10 @@ def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
             yield call.invoke, done
 
 
+def _earlier(one: Op, other: Op) -> Op:
+    return min(one, other, key=order)
+
+
 class _Empties:
     """The operations that found the queue empty. last: the last invocation; end: the last completion."""
 
@@ -186,7 +190,7 @@ class _Empties:
         self.end = max((done for _, done in pairs), key=order, default=None)
         self._starts = [order(invoke) for invoke, _ in pairs]
         ends = (done for _, done in reversed(pairs))
-        self._first_ends = [*accumulate(ends, lambda one, other: min(one, other, key=order))][::-1]
+        self._first_ends = list(accumulate(ends, _earlier))[::-1]
 
     def after(self, op: Op) -> Op | None:
         """Return the first completion of those that started after `op`."""

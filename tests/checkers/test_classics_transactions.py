@@ -206,4 +206,4 @@ def test_long_fork_is_that_no_order_of_the_writes_explains_all_reads(views: list
         for order in permutations(keys)
     )
     verdict = long_fork(happened(*(wrote(key, 1) for key in keys), *reads))
-    assert verdict.valid is (YES if explained else NO)
+    assert verdict.valid is (NO if not explained else YES if any(map(any, views)) else VACUOUS)
