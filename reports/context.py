@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from crosswind.checkers.history import FaultWindow
+from crosswind.checkers.history import Call, FaultWindow
 from crosswind.checkers.progress import has_leaders
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
@@ -38,9 +38,28 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         shown = measured.by_index.get(anomaly.ops[1]) if len(anomaly.ops) > 2 else None
         if shown is not None and shown.invoke.time_ns <= lacking.invoke.time_ns:
             proof, since = shown, "last seen"
+    elif (
+        len(calls) == 2
+        and lacking.invoke.f == "read"
+        and (shown := _last_read_with(measured, proof, lacking))
+    ):
+        proof, since = shown, "last seen"
     # An element that never leaves a queue has no operation that lacks it.
     done = lacking.completion if lacking.invoke.f != calls[0].invoke.f or since == "last seen" else None
     return Loss(proof.invoke.time_ns, measured.end_ns if done is None else done.time_ns, since)
+
+
+def _last_read_with(measured: Measured, append: Call, lacking: Call) -> Call | None:
+    """Return the last read that shows an appended element and starts before the read that lacks it."""
+    asked = append.invoke.value
+    if append.invoke.f != "append" or not isinstance(asked, list) or len(asked) != 2:
+        return None
+    for call in reversed(measured.calls):
+        if call.invoke.f == "read" and call.type == "ok" and call.invoke.time_ns <= lacking.invoke.time_ns:
+            match call.completion and call.completion.value:
+                case [key, list(elements)] if key == asked[0] and asked[1] in elements:
+                    return call
+    return None
 
 
 def leaders(measured: Measured, ns: int) -> str:
@@ -64,11 +83,17 @@ def faults_at(measured: Measured, ns: int) -> str:
 def faults_during(measured: Measured, loss: Loss) -> str:
     """Name the faults that may have caused a loss, the earliest first."""
     faults = _overlapping(measured, loss.start_ns, loss.end_ns)
-    named = [f"{_fault(measured, it)} at {measured.at(it.inject_ns)}" for it in faults[:_FAULTS_NAMED]]
+    named = [f"{_fault(measured, it)} {_when(measured, it, loss)}" for it in faults[:_FAULTS_NAMED]]
     if len(faults) > len(named):
         named.append(f"and {len(faults) - len(named):,} more")
     said = "; ".join(named) or _none(measured, loss.start_ns)
     return f"faults since it was {loss.since} at {measured.at(loss.start_ns)}: {said}"
+
+
+def _when(measured: Measured, fault: FaultWindow, loss: Loss) -> str:
+    if fault.inject_ns < loss.start_ns:
+        return f"until {measured.at(fault_end_ns(measured, fault))}"
+    return f"at {measured.at(fault.inject_ns)}"
 
 
 def _overlapping(measured: Measured, start_ns: int, end_ns: int) -> list[FaultWindow]:

@@ -127,13 +127,18 @@ class File:
 
 
 def files(path: Path, seen_from: Path) -> list[tuple[str, list[File]]]:
-    """Return (directory, its files) of the run directory, without temporary files, or the one file of a
+    """Return (directory, its files) of the run directory, without temporary and empty files, or the one file of a
     history. seen_from: the folder from which the links lead there"""
     folders: dict[str, list[File]] = {}
     base = path if path.is_dir() else path.parent
     for found in sorted(path.rglob("*"))[:MOST_FILES] if path.is_dir() else [path]:
         name = found.relative_to(base)
-        if found.is_file() and not name.name.startswith(".") and str(name) != "report.html":
+        if (
+            found.is_file()
+            and found.stat().st_size
+            and not name.name.startswith(".")
+            and str(name) != "report.html"
+        ):
             parent = "" if len(name.parts) == 1 else str(name.parent)
             link = Path(os.path.relpath(found, seen_from)).as_posix()
             file = File(name.name, quote(link), _size(found.stat().st_size))

@@ -10,8 +10,20 @@ from crosswind.checkers.verdict import Anomaly, Verdict
 from crosswind.reports import isolation, words
 from crosswind.reports.context import Loss, faults_at, faults_during, leaders, loss_of
 from crosswind.reports.measure import Measured
-from crosswind.reports.rows import FIRST_ROWS, Row, calls_named, changes_before, deletions, rows_of, time_of
-from crosswind.reports.rules import FAILED_CHECK, QUOTING, rule_of
+from crosswind.reports.rows import (
+    FIRST_ROWS,
+    Row,
+    call_row,
+    calls_named,
+    changes_before,
+    deletions,
+    log_indices,
+    rows_of,
+    time_of,
+)
+from crosswind.reports.rules import FAILED_CHECK, QUOTING, RULES, rule_of
+
+__all__ = ["RULES", "Consequence", "Finding", "Row", "call_row", "counted", "find", "log_indices", "rows_of"]
 
 # A checker's name and one of its anomalies.
 _One = tuple[str, Anomaly]

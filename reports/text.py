@@ -109,6 +109,8 @@ def story(finding: Finding, room: int = 6) -> list[str]:
     headline = finding.headline
     if len(_wrapped(headline)) > most:  # its end often is the proof
         headline = _LIST_READ.sub(r"[… \1]", _LONG_LIST.sub(r"\1\2", headline))
+    if finding.loss and len(_wrapped(headline)) > most:
+        headline = re.sub(r" \((?:process |#)\d[^()]*\)", "", headline)
     said = _wrapped(headline, most)
     rows = finding.first_rows(max(0, min(MOST_ROWS, room - len(said) - reserved)))
     left = max(1, room - len(said) - len(rows))

@@ -109,6 +109,19 @@ def test_a_loss_names_the_faults_between_the_last_read_with_it_and_the_first_wit
     assert [row.at for row in found.first_rows(2)] == ["5.000 s", "12.000 s"]
 
 
+def test_a_lost_append_was_last_seen_by_a_read_of_its_key():
+    reads = [
+        call(at_s, "read", [key, None], [key, got])
+        for at_s, key, got in ((5, "k", [7]), (8, "j", [7]), (9, "k", []))
+    ]
+    run = history(
+        call(1, "append", ["k", 7], ["k", 7]), *reads, fault(2, "stop", "one"), fault(6, "kill", "one")
+    )
+    lost = Anomaly("lost-append", "7 is gone", (0, run.ops[-2].index))
+    (found,) = find(measure(run), [conclude("linearizability", "", anomalies=[lost])])
+    assert found.context == "faults since it was last seen at 5.000 s: kill one on a at 6.000 s"
+
+
 def txn(at_s, process, reads, appends):
     write = ["append", appends, process]
     return call(at_s, "txn", [["r", reads, None], write], [["r", reads, []], write], process)
