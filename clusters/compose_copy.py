@@ -1,11 +1,12 @@
 """Makes a copy of a user's Compose file for one run.
 
-The copy runs beside the original and beside other copies: it shares no name, port, network or data with them.
+The copy runs beside the original and other copies: it shares no name, port, network, built image or data with them.
 """
 
 from __future__ import annotations
 
 import copy
+import hashlib
 import inspect
 import json
 import subprocess
@@ -15,6 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters import compose
+from crosswind.clusters.compose_guard import NAMESPACES, service_of
+from crosswind.clusters.compose_guard import check_data as check_data  # noqa: PLC0414
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.slots import OWNER, OWNER_LABEL
 
@@ -23,6 +26,8 @@ Facts = dict[str, Any]
 Member = tuple[str, int]
 
 SIDE = "crosswind-side"
+# The name of the images that copies build.
+BUILT = "crosswind-built"
 
 
 def read(system: type[Any]) -> Facts:
@@ -73,23 +78,6 @@ def members(nodes: object, users: Facts) -> dict[str, Member]:
     return found
 
 
-def check_data(users: Facts) -> None:
-    """Raise ClusterError if a service could change data that are not the run's own."""
-    volumes = users.get("volumes", {})
-    for name, service in users["services"].items():
-        for mount in service.get("volumes", ()):
-            source = mount.get("source", "")
-            volume = volumes.get(source, {}) if mount["type"] == "volume" else {}
-            elsewhere = volume.get("driver_opts", {}).get("device", "tmpfs") != "tmpfs"
-            if mount.get("read_only") or not (mount["type"] == "bind" or volume.get("external") or elsewhere):
-                continue
-            what = source if mount["type"] == "bind" else f"the volume {source}"
-            raise ClusterError(
-                f"{name} may write to {what}, which is not the test's own: mount it read-only ({mount['target']}:ro),"
-                " or use an ordinary volume"
-            )
-
-
 def make(
     users: Facts, nodes: Mapping[str, Member], ports: Collection[int], *, keep_ports: bool, side: Facts
 ) -> Facts:
@@ -104,6 +92,7 @@ def make(
     of_nodes = {service for service, _ in nodes.values()}
     for network in made.get("networks", {}).values():
         network.pop("external", None)  # else nodes of two copies would find each other there
+        network.get("driver_opts", {}).pop("com.docker.network.bridge.name", None)
     for thing in (*made.get("networks", {}).values(), *made.get("volumes", {}).values()):
         if not thing.get("external"):  # such a volume is mounted read-only
             thing.pop("name", None)
@@ -113,6 +102,7 @@ def make(
         service.pop("profiles", None)  # Compose has left out the services of other profiles
         service.setdefault("image", f"{users['name']}-{name}")  # as it is called if the user builds it
         _rename(service)
+        _point_at_copy(service, users)
         if not keep_ports:
             service.pop("ports", None)
         if name in of_nodes:
@@ -122,6 +112,7 @@ def make(
                 *service.get("ports", ()),
                 *({"target": port, "host_ip": "127.0.0.1", "mode": "ingress"} for port in ports),
             ]
+    _spare_tags(made["services"].values())
     made["services"][SIDE] = {**side, "labels": labels}
     del made["name"]
     return made
@@ -151,6 +142,37 @@ def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, P
             directory.mkdir()
             options = {"type": "none", "o": "bind", "device": str(directory)}
             made["volumes"][source] |= {"driver": "local", "driver_opts": options}
+
+
+def _point_at_copy(service: Facts, users: Facts) -> None:
+    """Refer to the file's containers by their services: their names are those of the originals."""
+    for setting in NAMESPACES:
+        kind, _, container = service.get(setting, "").partition(":")
+        if kind == "container" and (other := service_of(container, users)):
+            service[setting] = f"service:{other}"
+    for at, source in enumerate(service.get("volumes_from", ())):
+        kind, *rest = source.split(":")
+        if kind == "container" and rest and (other := service_of(rest[0], users)):
+            service["volumes_from"][at] = ":".join([other, *rest[1:]])
+
+
+def _spare_tags(services: Collection[Facts]) -> None:
+    """Neither build nor pull over the user's images. The same build has the same tag in every run, so that tags do
+    not pile up."""
+    built = {}
+    for service in services:
+        if "build" in service:
+            for setting in ("tags", "cache_to"):
+                service["build"].pop(setting, None)
+            what = json.dumps([service["image"], service["build"], service.get("platform")], sort_keys=True)
+            tag = f"{BUILT}:{hashlib.sha256(what.encode()).hexdigest()[:12]}"
+            built[service["image"].removesuffix(":latest")] = tag
+            service.update(image=tag, pull_policy="build")
+    for service in services:
+        if ours := built.get(service["image"].removesuffix(":latest")):
+            service.update(image=ours, pull_policy="never")
+        elif service.get("pull_policy") not in ("never", "build"):
+            service.pop("pull_policy", None)
 
 
 def _count(service: Mapping[str, Any]) -> int:

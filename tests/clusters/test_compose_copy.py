@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -118,3 +119,49 @@ def test_volumes_of_a_node_alone_are_on_its_disk(tmp_path: Path) -> None:
     for node in ("db", "web"):
         with pytest.raises(ClusterError, match=f"^{node} has no volume of its own"):
             put_on_disks(made, {node: (node, 1)}, {node: tmp_path})
+
+
+@pytest.mark.parametrize(
+    ("setting", "refused", "accepted"),
+    [
+        ("volumes_from", ["container:real"], ["container:real:ro", "web"]),
+        ("devices", ["/dev/sdz:/dev/a"], ["/dev/sdz:/dev/a:r", "/dev/fuse"]),
+        ("devices", [{"source": "/dev/sdz"}], [{"source": "/dev/sdz", "permissions": "r"}]),
+        ("privileged", True, False),
+        ("network_mode", "host", "service:web"),
+        ("pid", "container:real", "container:shop-web-1"),
+        ("networks", {"lan": None}, {"back": None}),
+        ("volumes", [{"type": "volume", "source": "far"}], [{"type": "volume", "source": "data"}]),
+    ],
+)
+def test_other_ways_out_of_the_test_are_refused(setting, refused, accepted):
+    file = users(**{setting: accepted})
+    file["networks"]["lan"], file["volumes"]["far"] = {"driver": "ipvlan"}, {"driver": "sshfs"}
+    check_data(file)
+    file["services"]["db"][setting] = refused
+    with pytest.raises(ClusterError, match=r"^db "):
+        check_data(file)
+
+
+def test_a_socket_is_refused_even_read_only(tmp_path, monkeypatch):
+    file = users(volumes=[{"type": "bind", "source": str(tmp_path), "target": "/run", "read_only": True}])
+    check_data(file)
+    monkeypatch.chdir(tmp_path)
+    with socket.socket(socket.AF_UNIX) as server:
+        server.bind("db")
+    with pytest.raises(ClusterError, match="may use the socket"):
+        check_data(file)
+
+
+def test_the_copy_joins_its_own_containers_and_moves_no_tag():
+    file = users(container_name="main", build={"context": "/db", "tags": ["db:2"]})
+    joins = {"network_mode": "container:main", "volumes_from": ["container:main:ro"]}
+    file["services"] |= {
+        "init": {"image": "db:latest", **joins},
+        "cache": {"image": "c", "pull_policy": "always"},
+    }
+    db, web, init, cache, _ = copy_of(file)["services"].values()
+    assert (init["network_mode"], init["volumes_from"]) == ("service:db", ["db:ro"])
+    assert init["image"] == db["image"] != web["image"]
+    assert all(built["image"].startswith("crosswind-built:") for built in (db, web))
+    assert "tags" not in db["build"] and "pull_policy" not in cache
