@@ -3,38 +3,29 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import os
-import signal
 import time
 from collections.abc import Awaitable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from tempfile import TemporaryFile
-from types import SimpleNamespace
-from typing import IO, Any, TypeVar
+from typing import Any, TypeVar
 
 from crosswind.clusters import host
 from crosswind.clusters.addresses import Pair
 from crosswind.clusters.described import Described, Facts
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.fault_commands import OF_LINKS, Act
 from crosswind.clusters.links import CutKind
 from crosswind.clusters.supervision import Supervision
-from crosswind.clusters.user_client import UserClient
+from crosswind.clusters.user_client import UserClient, describe
 from crosswind.system.interface import Address, Fault, Node
 
-# How long a command may take, and how long its effect may take to show.
-COMMAND_TIMEOUT_S = 30.0
-EFFECT_TIMEOUT_S = 10.0
-POLL_S = 0.1
 # {fault: the capability of nemesis/nemesis.py that its commands give}
 FAULTS = {"partition": "cut", "pause": "pause", "kill": "kill", "latency": "delay"}
-# Their commands are run for each direction of a link, those of others for each node.
-OF_LINKS = ("partition", "latency")
 # Methods whose first argument is a key.
 KEYED = ("read", "write", "cas", "append", "read_list")
 # {method that adds to something without a key: the method that shows whether it was empty}
-UNKEYED = {"add": "members", "increment": "total", "enqueue": "dequeue"}
+UNKEYED = {"add": "members", "increment": "total"}
+_FOR_TESTS = "use one that is for tests only, which `prepare` may empty"
 
 T = TypeVar("T")
 # A node, or the two ends of a directed link.
@@ -42,8 +33,8 @@ Place = tuple[str, ...]
 
 
 class RunningCluster(Described):
-    """Nodes that run somewhere. Verbs and facts are as nemesis/nemesis.py has them, but links have only "proof": the
-    command that has shown the fault.
+    """Nodes that run somewhere. Verbs and facts are as nemesis/nemesis.py has them, but links have only "proof": that
+    the command has shown the fault.
 
     Every fault ends when it is healed, when the cluster is stopped, or with this process, even by kill -9.
     """
@@ -59,7 +50,8 @@ class RunningCluster(Described):
         self._direct = {name: _node(system, name) for name in self.nodes}
         self._own = f"run{time.time_ns() // 1_000_000}-"  # what this run's keys begin with
         self._looked: set[str] = set()  # methods of UNKEYED that have begun with nothing
-        self._acts: dict[tuple[str, Place], _Act] = {}  # the latest of each fault in each place
+        self._queue = _EmptyQueue(can_peek=hasattr(getattr(system, "Client", None), "peek"))
+        self._acts: dict[tuple[str, Place], Act] = {}  # the latest of each fault in each place
         self._acting = asyncio.Lock()  # a kill would end the process that a pause is just being shown for
         self._supervision: Supervision | None = None
 
@@ -78,7 +70,7 @@ class RunningCluster(Described):
                 raise ClusterError(f"faults has {name!r}; it may have: {', '.join(FAULTS)}")
             if not isinstance(fault, Fault):
                 raise ClusterError(f"faults[{name!r}] is {fault!r}; expected Fault(do=…, undo=…, proof=…)")
-            _Act(name, fault, [nodes[0], nodes[-1]] if name in OF_LINKS else nodes[:1])
+            Act(name, fault, [nodes[0], nodes[-1]] if name in OF_LINKS else nodes[:1])
 
     # Starting and stopping.
 
@@ -103,6 +95,7 @@ class RunningCluster(Described):
             async with self._acting:
                 await _all(act.undo() for act in self._acts.values())
         finally:
+            await _all(act.dismiss_guard() for act in self._acts.values())
             await self._end_user_code()
             await supervision.close()
 
@@ -111,12 +104,16 @@ class RunningCluster(Described):
         host.save_records(self._data_dir, into, self.exits)
 
     def client(self, site: str, **how: Any) -> Any:
-        return _OwnData(super().client(site, **how), self._own, self._looked)
+        return _OwnData(super().client(site, **how), self._own, self._looked, self._queue)
 
     async def still_harmed(self) -> list[str]:
         acts = list(self._acts.values())
         shown = await _all(act.shows() for act in acts)
-        return [f"{act.name} has not ended" for act, shows in zip(acts, shown, strict=True) if shows]
+        return [
+            f"{act.name} has not ended"
+            for act, shows in zip(acts, shown, strict=True)
+            if shows or act.is_open
+        ]
 
     # Faults.
 
@@ -161,12 +158,18 @@ class RunningCluster(Described):
             for place in places:
                 if (fault, place) in self._acts:  # a pause, if the node was killed meanwhile
                     await self._acts[fault, place].undo()
+                if fault == "kill":  # the node's other faults may end with it
+                    for (_, other), act in self._acts.items():
+                        act.undo_may_fail |= place[0] in other
                 nodes = [self._direct[name] for name in place]
-                self._acts[fault, place] = _Act(fault, self._system.faults[fault], nodes, *figures)
+                self._acts[fault, place] = Act(fault, self._system.faults[fault], nodes, *figures)
             await _all(self._acts[fault, place].do() for place in places)
         return self._facts(fault, places)
 
     async def _undo(self, fault: str, places: Sequence[Place]) -> Facts:
+        return await asyncio.shield(self._undo_all(fault, places))
+
+    async def _undo_all(self, fault: str, places: Sequence[Place]) -> Facts:
         async with self._acting:
             await _all(self._acts[fault, place].undo() for place in places if (fault, place) in self._acts)
         return self._facts(fault, places)
@@ -174,7 +177,7 @@ class RunningCluster(Described):
     def _facts(self, fault: str, places: Sequence[Place]) -> Facts:
         acts = {place: self._acts.get((fault, place)) for place in places}
         return {
-            "->".join(place): {"proof": act.proof} if act is not None and act.was_shown else {}
+            "->".join(place): {"proof": "succeeded"} if act is not None and act.was_shown else {}
             for place, act in acts.items()
         }
 
@@ -182,140 +185,55 @@ class RunningCluster(Described):
         await self._until(lambda: self._ready(self._direct[name]), lambda: f"{name} is not ready")
 
 
-class _Act:
-    """One fault in one place: a node, or a directed link.
+class _EmptyQueue:
+    """The check that a queue is empty at first: once for all clients, since it may have to take an element."""
 
-    figures: of a delay, extra_ms and jitter_ms. was_shown: whether the proof succeeded while it was in force
-    """
+    def __init__(self, *, can_peek: bool) -> None:
+        self._can_peek = can_peek
+        self._looking = asyncio.Lock()
+        self._found: str | None = None
 
-    def __init__(self, fault: str, how: Fault, place: Sequence[Node], *figures: float) -> None:
-        self.name = f"{fault} of {' -> '.join(node.name for node in place)}"
-        self.was_shown = False
-        self._undoing: _Command | None = None
-        ends = [
-            SimpleNamespace(name=node.name, host=next(iter(node.address.values())).host) for node in place
-        ]
-        words = dict(zip(("a", "b"), ends, strict=True)) if fault in OF_LINKS else vars(ends[0])
-        if fault == "latency":
-            extra_ms, jitter_ms = figures or (0, 0)
-            words |= {"extra_ms": extra_ms, "jitter_ms": jitter_ms}
+    async def expect(self, client: UserClient) -> None:
+        """Raise ClusterError unless the queue was empty."""
+        async with self._looking:
+            if self._found is None:
+                self._found = await self._look(client)
+        if self._found:
+            raise ClusterError(f"the queue is not empty: {self._found}; {_FOR_TESTS}")
+
+    async def _look(self, client: UserClient) -> str:
+        element = await (client.peek() if self._can_peek else client.dequeue())
+        if element is None:
+            return ""
+        if self._can_peek:
+            return f"`peek` returned {element!r:.50}"
         try:
-            self._do, self._undo, self.proof = (
-                text.format(**words) for text in (how.do, how.undo, how.proof)
-            )
-        except (LookupError, ValueError, AttributeError) as error:
-            names = "{a.name}, {a.host}, {b.name} and {b.host}" if fault in OF_LINKS else "{name} and {host}"
-            raise ClusterError(
-                f"faults[{fault!r}]: {type(error).__name__}: {error}; its commands may contain {names}, and"
-                " other braces twice: {{ }}"
-            ) from None
-
-    async def do(self) -> None:
-        """Raise ClusterError if the command fails, or if the proof does not succeed in time."""
-        self._undoing = await _Command.start(self._undo, at_once=False)
-        await _run(self._do)
-        deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
-        while not await self.shows():
-            if time.monotonic() > deadline_s:
-                raise ClusterError(f"`{self._do}` had no effect: after it, `{self.proof}` did not succeed")
-            await asyncio.sleep(POLL_S)
-        self.was_shown = True
-
-    async def undo(self) -> None:
-        """End the fault, if it has begun. Raises ClusterError if the proof goes on to succeed."""
-        undoing, self._undoing = self._undoing, None
-        if undoing is None:
-            return
-        code = await undoing.end()
-        deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
-        while await self.shows():
-            if time.monotonic() > deadline_s:
-                raise ClusterError(
-                    f"{self.name} has not ended: after `{self._undo}` (code {code}{undoing.said}),"
-                    f" `{self.proof}` still succeeds"
-                )
-            await asyncio.sleep(POLL_S)
-            if code:  # the network may have failed, and not the command
-                undoing = await _Command.start(self._undo)
-                code = await undoing.end()
-
-    async def shows(self) -> bool:
-        """Return whether the proof succeeds now."""
-        return await (await _Command.start(self.proof)).end() == 0
-
-
-class _Command:
-    """A shell that runs a command.
-
-    at_once: else it waits for `end`, or for the end of this process
-    said:    the last of its output, once it has ended, to append to a message
-    """
-
-    said = ""
-
-    def __init__(self, text: str, process: asyncio.subprocess.Process, output: IO[bytes]) -> None:
-        self._text, self._process, self._output = text, process, output
-
-    @classmethod
-    async def start(cls, text: str, *, at_once: bool = True) -> _Command:
-        # Not a pipe, which would stay open as long as a server that the command has started.
-        output = TemporaryFile()  # noqa: SIM115
-        process = await asyncio.create_subprocess_exec(
-            *("sh", "-c", text if at_once else f"cat > /dev/null\n{text}"),
-            stdin=asyncio.subprocess.DEVNULL if at_once else asyncio.subprocess.PIPE,
-            stdout=output,
-            stderr=output,
-            start_new_session=True,  # Ctrl-C is for this process alone
-        )
-        return cls(text, process, output)
-
-    async def end(self) -> int:
-        """Return its exit code. Raises ClusterError if it takes longer than COMMAND_TIMEOUT_S."""
-        if self._process.stdin is not None:
-            self._process.stdin.close()
-        try:
-            async with asyncio.timeout(COMMAND_TIMEOUT_S):
-                return await self._process.wait()
-        except TimeoutError:
-            raise ClusterError(
-                f"`{self._text}` took longer than {COMMAND_TIMEOUT_S:g} s{self._read()}"
-            ) from None
-        finally:
-            if self._process.returncode is None:
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(self._process.pid, signal.SIGKILL)
-            self.said = self._read()
-
-    def _read(self) -> str:
-        if self._output.closed:
-            return self.said
-        with self._output:
-            self._output.seek(0)
-            words = self._output.read().decode("utf-8", "replace").split()
-        return f": {' '.join(words)[-300:]}" if words else ""
-
-
-async def _run(text: str) -> None:
-    """Raise ClusterError if the command fails."""
-    command = await _Command.start(text)
-    if code := await command.end():
-        raise ClusterError(f"`{text}` failed with code {code}{command.said}")
+            await client.enqueue(element)
+        except Exception as error:
+            return f"`dequeue` took {element!r}, and `enqueue` failed ({describe(error)}), so put it back by hand"
+        return f"`dequeue` took {element!r:.50}, and `enqueue` put it back at the end"
 
 
 class _OwnData:
     """A client whose data cannot be mistaken for that of earlier runs: its keys begin with `own`, and a set, a
     counter or a queue must be empty at first."""
 
-    def __init__(self, client: UserClient, own: str, looked: set[str]) -> None:
-        self._client, self._own, self._looked = client, own, looked
+    def __init__(self, client: UserClient, own: str, looked: set[str], queue: _EmptyQueue) -> None:
+        self._client, self._own, self._looked, self._queue = client, own, looked, queue
 
     def __getattr__(self, name: str) -> Any:
         found = getattr(self._client, name)
         if name in KEYED:
             return lambda key, *rest: found(self._own + key, *rest)
+        if name in ("enqueue", "dequeue"):
+            return partial(self._on_queue, name)
         if name in UNKEYED and name not in self._looked:
             return partial(self._first, name)
         return self._txn if name == "txn" else found
+
+    async def _on_queue(self, name: str, *arguments: Any) -> Any:
+        await self._queue.expect(self._client)
+        return await getattr(self._client, name)(*arguments)
 
     async def _first(self, name: str, value: int) -> None:
         """Add a value to something that must be empty."""
@@ -323,8 +241,8 @@ class _OwnData:
         found = await getattr(self._client, look)()
         if found and found not in ("0", b"0"):
             raise ClusterError(
-                f"before the first `{name}`, `{look}` returned {found!r:.50}, which an earlier run has left;"
-                " have `prepare` empty it"
+                f"before the first `{name}`, `{look}` returned {found!r:.50}; expected an empty set or counter:"
+                f" {_FOR_TESTS}"
             )
         self._looked.add(name)
         await getattr(self._client, name)(value)

@@ -1,0 +1,193 @@
+"""Runs the shell commands that are the faults of a running system.
+
+Commands and their output may contain passwords. So they go to stderr only, never into errors or facts, which are
+saved with the run.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import re
+import shlex
+import signal
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from string import Formatter
+from tempfile import TemporaryFile
+from types import SimpleNamespace
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.system.interface import Fault, Node
+
+# How long a command may take, and how long its effect may take to show.
+COMMAND_TIMEOUT_S = 30.0
+EFFECT_TIMEOUT_S = 10.0
+POLL_S = 0.1
+# Their commands are run for each direction of a link, those of others for each node.
+OF_LINKS = ("partition", "latency")
+# From this exit code on, there is no answer: timeout (124, 125), the shell (126, 127), a signal, ssh (255).
+NO_ANSWER = 124
+# Runs `undo` if its input ends without a line, as it does when this process is killed.
+_GUARD = """
+read -r dismissed && exit
+for wait in 1 2 4 8 15 30 0; do sh -c "$1" && exit; sleep $wait; done
+"""
+
+
+class Act:
+    """One fault in one place: a node, or a directed link.
+
+    figures:       of a delay, extra_ms and jitter_ms
+    was_shown:     whether the proof succeeded while it was in force
+    is_open:       it has begun, and is not known to have ended
+    undo_may_fail: there may be nothing left to undo, so the proof alone decides
+    """
+
+    def __init__(self, fault: str, how: Fault, place: Sequence[Node], *figures: float) -> None:
+        self.name = f"{fault} of {' -> '.join(node.name for node in place)}"
+        self.was_shown = self.is_open = self._is_undone = False
+        self.undo_may_fail = True
+        self._guard: asyncio.subprocess.Process | None = None
+        self._last: dict[str, tuple[str, str]] = {}  # {command: (how it ended, its output)}
+        ends = [
+            SimpleNamespace(name=node.name, host=next(iter(node.address.values())).host) for node in place
+        ]
+        words = dict(zip(("a", "b"), ends, strict=True)) if fault in OF_LINKS else vars(ends[0])
+        if fault == "latency":
+            extra_ms, jitter_ms = figures or (0, 0)
+            words |= {"extra_ms": extra_ms, "jitter_ms": jitter_ms}
+        try:
+            self._commands = {which: fill(getattr(how, which), words) for which in ("do", "undo", "proof")}
+        except (LookupError, ValueError, AttributeError, TypeError) as error:
+            names = "{a.name}, {a.host}, {b.name} and {b.host}" if fault in OF_LINKS else "{name} and {host}"
+            raise ClusterError(
+                f"faults[{fault!r}]: {type(error).__name__}: {error}; its commands may contain {names}, and"
+                " other braces twice: {{ }}"
+            ) from None
+
+    async def do(self) -> None:
+        """Raise ClusterError if the command fails, or if the proof does not succeed in time."""
+        self._guard = await asyncio.create_subprocess_exec(
+            *("sh", "-c", _GUARD, "sh", self._commands["undo"]),
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.DEVNULL,
+            stderr=asyncio.subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        self.is_open = True
+        if await self._run("do") is not True:
+            raise self._error("failed", "do")
+        deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
+        while not await self.shows():
+            if time.monotonic() > deadline_s:
+                raise self._error("had no effect", "do", "proof")
+            await asyncio.sleep(POLL_S)
+        self.was_shown, self.undo_may_fail = True, False
+
+    async def undo(self) -> None:
+        """End the fault, if it is open. Raises ClusterError unless it is known to have ended.
+
+        A failing proof is not enough: many tools exit with 1 when they cannot connect.
+        """
+        deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
+        while self.is_open:
+            undone = self._is_undone or await self._run("undo")
+            if undone:
+                self._is_undone = True
+                await self.dismiss_guard()
+            if undone is None:
+                self.undo_may_fail = True  # it may have worked, and only its answer was lost
+            elif (undone or self.undo_may_fail) and await self.shows() is False:
+                self.is_open = False
+                break
+            if time.monotonic() > deadline_s:
+                asked = ("undo", "proof") if undone else ("undo",)
+                raise self._error("may still be in force, so run its `undo` by hand", *asked)
+            await asyncio.sleep(POLL_S if undone else EFFECT_TIMEOUT_S / 10)
+        await self.dismiss_guard()
+
+    async def shows(self) -> bool | None:
+        """Return whether the proof succeeds now, or None if it gives no answer."""
+        return await self._run("proof")
+
+    async def dismiss_guard(self) -> None:
+        """Do not undo the fault when this process ends."""
+        guard, self._guard = self._guard, None
+        if guard is not None:
+            await guard.communicate(b"\n")
+
+    async def _run(self, which: str) -> bool | None:
+        """Return whether a command succeeds, or None if it gives no answer."""
+        code, output = await _shell(self._commands[which])
+        how = f"took longer than {COMMAND_TIMEOUT_S:g} s" if code is None else f"ended with code {code}"
+        self._last[which] = how, output
+        return code == 0 if code is not None and 0 <= code < NO_ANSWER else None
+
+    def _error(self, what: str, *commands: str) -> ClusterError:
+        """Print the commands and their output, and return an error without them."""
+        ends = " and ".join(f"`{which}` {self._last[which][0]}" for which in commands)
+        lines = [f"{self.name} {what}: {ends}"]
+        for which in commands:
+            lines.append(f"  {which}: {self._commands[which]}")
+            lines += [f"    {line}" for line in self._last[which][1].splitlines()[-5:]]
+        with contextlib.suppress(OSError):  # the terminal may be gone
+            sys.stderr.write("\n".join(lines) + "\n")
+        return ClusterError(f"{lines[0]} (commands and their output are on stderr)")
+
+
+def fill(template: str, words: Mapping[str, object]) -> str:
+    """Format a command so that the shell takes each value as text, also within the template's own quotes."""
+    command, formatter = "", Formatter()
+    for literal, field, spec, conversion in formatter.parse(template):
+        command += literal
+        if field is not None:
+            value = formatter.get_field(field, (), words)[0]
+            text = format(value, spec or "")
+            quoted, quote = shlex.quote(text), _open_quote(command)
+            if conversion == "r" and quoted == text:
+                command += repr(value)
+            else:
+                command += text if quoted == text else f"{quote}{quoted}{quote}"
+    return command
+
+
+def _open_quote(command: str) -> str:
+    """Return the quotation mark that is open at the end of a command, or ""."""
+    closers, escaped = [""], False
+    for token in re.findall(r"\$\(|.", command, re.DOTALL):
+        if escaped:
+            escaped = False
+        elif token == closers[-1]:
+            closers.pop()
+        elif closers[-1] != "'":
+            escaped = token == "\\"
+            if token in ("$(", "`") or (token in "'\"(" and closers[-1] != '"'):
+                closers.append(")" if token.endswith("(") else token)
+    return closers[-1] if closers[-1] in "'\"" else ""
+
+
+async def _shell(command: str) -> tuple[int | None, str]:
+    """Return the exit code of a command, or None after COMMAND_TIMEOUT_S, and the end of its output."""
+    # Not a pipe, which would stay open as long as a server that the command has started.
+    with TemporaryFile() as output:
+        process = await asyncio.create_subprocess_exec(
+            *("sh", "-c", command),
+            stdin=asyncio.subprocess.DEVNULL,
+            stdout=output,
+            stderr=output,
+            start_new_session=True,  # Ctrl-C is for this process alone
+        )
+        try:
+            code = await asyncio.wait_for(process.wait(), COMMAND_TIMEOUT_S)
+        except TimeoutError:
+            code = None
+        finally:
+            if process.returncode is None:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(process.pid, signal.SIGKILL)
+        await process.wait()
+        size = os.fstat(output.fileno()).st_size
+        return code, os.pread(output.fileno(), 1000, max(0, size - 1000)).decode(errors="replace")
