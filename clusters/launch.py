@@ -10,7 +10,6 @@ from pathlib import Path
 
 from crosswind.clusters import sites
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.supervision import python_env
 from crosswind.system.orchestrator.settings import SettingError
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
@@ -64,11 +63,11 @@ def node_environment(name: str, cluster_id: str, seed: int, place: Place) -> dic
 
 
 def inherited_environment() -> Mapping[str, str]:
-    """Return our environment for nodes: Python finds the package, logs without delay, and uses no proxy."""
+    """Return our environment for nodes: without proxies and AWS accounts, and Python logs without delay."""
     kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
     if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
         kept["TLS_DIR"] = str(Path(directory).absolute())
-    return python_env({**kept, "PYTHONUNBUFFERED": "1"})
+    return {**kept, "PYTHONUNBUFFERED": "1"}
 
 
 def client_tls(env: Mapping[str, str]) -> Tls | None:

@@ -22,7 +22,7 @@ from crosswind.clusters.launch import Place
 from crosswind.clusters.links import CutKind
 from crosswind.clusters.observer import Observed, Observer
 from crosswind.clusters.supervised import Supervised
-from crosswind.clusters.supervision import last_lines
+from crosswind.clusters.supervision import last_lines, python_env
 from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.object_client import ObjectClient
 
@@ -260,7 +260,7 @@ class LocalCluster(Observed, Supervised):
         return facts
 
     async def _spawn(self, name: str, argv: Sequence[str], own: Mapping[str, str]) -> Facts:
-        env = {**launch.inherited_environment(), **own, **self._env}
+        env = {**python_env(launch.inherited_environment()), **own, **self._env}
         directory = str(self._directory(name))
         return await self._ask("spawn", name=name, argv=argv, env=env, directory=directory)
 
