@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crosswind.clusters import leftovers
+from crosswind.clusters import crashes, leftovers
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.leftovers import PROJECT_LABEL
 from crosswind.clusters.slots import OWNER_LABEL
@@ -56,9 +56,7 @@ class Engine:
         try:
             import docker  # slow to import, and only this cluster needs it
         except ImportError:
-            raise ClusterError(
-                "this cluster needs the package docker: pip install 'crosswind[docker]'"
-            ) from None
+            raise ClusterError("this cluster needs the package docker: pip install 'docker>=7.2'") from None
         where = os.environ.get("DOCKER_HOST", "unix:///var/run/docker.sock")
         try:
             self._client: DockerClient = docker.from_env(timeout=TIMEOUT_S)
@@ -137,8 +135,8 @@ class Engine:
 
     async def last_lines(self, name: str, count: int = 5) -> str:
         """Return the last lines of a container's output, to append to an error message."""
-        said = b"".join(await self.logs(name)).decode("utf-8", "replace")
-        lines = "".join(f"\n  {line[:300]}" for line in said.splitlines()[-count:])
+        said = [line for log in await self.logs(name) for line in crashes.excerpt(log, count)]
+        lines = "".join(f"\n  {line[:300]}" for line in said)
         return f"; its last lines:{lines or ' none'}"
 
     async def read(self, name: str, directory: str) -> dict[str, bytes]:

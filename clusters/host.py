@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters import crashes
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.slots import Slot
 from crosswind.clusters.supervision import Supervision
@@ -88,9 +89,10 @@ def output(directory: Path) -> list[bytes]:
 
 
 def last_line(logs: Sequence[bytes]) -> str:
-    """Return the last line of stderr, or else of stdout, shortened."""
-    lines = [log.rstrip().rpartition(b"\n")[2].decode(errors="replace").strip() for log in logs]
-    return next((line[:200] for line in reversed(lines) if line), "")
+    """Return the message of a crash, or else the last line, shortened. stderr goes before stdout."""
+    tails = [lines for log in reversed(logs) if (lines := crashes.tail(log))]
+    said = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
+    return next(filter(None, said), "").strip()[:200]
 
 
 def reason(logs: Sequence[bytes], code: int) -> str | None:
@@ -101,6 +103,11 @@ def reason(logs: Sequence[bytes], code: int) -> str | None:
         if os.strerror(number).encode() in said:
             return why
     return KILLED if code in SIGKILL else None
+
+
+def obeyed(code: int | None) -> bool:
+    """Return whether a user's server has obeyed SIGTERM: it chose its exit code, and no other signal ended it."""
+    return code is not None and (0 <= code <= 128 or code in (*_TOLD, 255))
 
 
 def told_to_end(code: int) -> str | None:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters import crashes
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.pipe import LINE_BYTES, Pipe
 
@@ -93,6 +94,7 @@ def last_lines(*logs: Path, count: int = 5) -> str:
     """Return the last lines of some logs, to append to an error message, or "" if they are empty."""
     lines: list[str] = []
     for log in logs:
-        with contextlib.suppress(OSError):
-            lines += log.read_text(errors="replace").splitlines()[-count:]
+        with contextlib.suppress(OSError), log.open("rb") as file:
+            file.seek(max(0, log.stat().st_size - crashes.TAIL_BYTES))
+            lines += crashes.excerpt(file.read(), count)
     return "; its last lines:\n" + "\n".join(f"  {line[:300]}" for line in lines) if lines else ""

@@ -54,7 +54,7 @@ def on_dask(address: str) -> Iterator[tuple[Executor, int]]:
     try:
         import distributed
     except ImportError:
-        raise ExecutorError("--dask needs Dask: pip install 'crosswind[dask]'") from None
+        raise ExecutorError("--dask needs Dask: pip install distributed") from None
     try:
         connect: Any = distributed.Client
         client = connect(address, timeout=CONNECT_S)

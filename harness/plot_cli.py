@@ -27,7 +27,7 @@ def run(options: argparse.Namespace) -> int:
         from crosswind.reports.plots import draw
     except ImportError as error:
         raise OptionError(
-            f"{error.name} is missing; install it with: pip install 'crosswind[plot]'"
+            f"{error.name} is missing; install it with: pip install matplotlib networkx"
         ) from None
     into = options.into or options.run
     try:

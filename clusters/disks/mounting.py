@@ -17,7 +17,8 @@ from crosswind.clusters.errors import ClusterError
 DEVICE = "/dev/fuse"
 KIND = "fuse.crosswind"
 HELPER = "fusermount3"
-IN_DOCKER = "`--device /dev/fuse --cap-add SYS_ADMIN`"
+IN_DOCKER = "`--device /dev/fuse --cap-add SYS_ADMIN`, and with AppArmor `--security-opt apparmor=unconfined`"
+CONFINED = "AppArmor may allow it only below your home directory, /tmp, /mnt or /media; use a directory (TMPDIR) there"
 
 # From <linux/mount.h> and <linux/sched.h>.
 _NOSUID, _NODEV, _REC, _SLAVE = 2, 4, 0x4000, 0x80000
@@ -85,7 +86,12 @@ class Helped:
         with ours, theirs:
             env = {**os.environ, "_FUSE_COMMFD": str(theirs.fileno())}
             options = f"default_permissions,subtype={KIND.partition('.')[2]},fsname=crosswind"
-            _run(HELPER, "-o", options, "--", str(directory), env=env, pass_fds=[theirs.fileno()])
+            try:
+                _run(HELPER, "-o", options, "--", str(directory), env=env, pass_fds=[theirs.fileno()])
+            except ClusterError as error:
+                if "Permission denied" in str(error):
+                    raise ClusterError(f"{error}; {CONFINED}") from None
+                raise
             _, (device, *_), _, _ = socket.recv_fds(ours, 1, 1)
         os.set_blocking(device, False)
         return device

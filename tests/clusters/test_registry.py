@@ -34,5 +34,5 @@ def test_without_the_docker_package_the_error_names_the_command_that_installs_it
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setitem(sys.modules, "docker", None)
-    with pytest.raises(ClusterError, match=r"pip install 'crosswind\[docker\]'$"):
+    with pytest.raises(ClusterError, match=r"pip install 'docker>=7\.2'$"):
         DockerCluster.check()

@@ -1,0 +1,49 @@
+"""Finds the message of a crash in a program's output, where a stack trace usually follows it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+
+# Only this much of a log's end is searched.
+TAIL_BYTES = 2**20
+# After this many ordinary lines, the program has survived an error, or was started again.
+SURVIVED_LINES = 20
+
+_MESSAGE = re.compile(
+    r"^(panic: |fatal error: |SIG[A-Z]+: )"  # Go
+    r"|^thread .* (panicked at|has overflowed its stack)"  # Rust
+    r"|^(Exception in thread \"|Caused by: \S|#  SIG[A-Z]+ )"  # Java
+    r"|^[\w.$]*(Error|Exception)(:| \[|$)|^Fatal Python error"  # Python, Java, JavaScript
+    r"|^terminate called|^  what\(\):|Assertion .* failed|ERROR: \w+Sanitizer"  # C, C++
+    r"|\b(FATAL|PANIC|CRITICAL|FTL)\b|level\W+(fatal|panic)\b|^F\d{4} \d"  # levels of logs
+)
+_STACK = re.compile(r"\s|$|goroutine \d|created by |\S+\(.*\)$|\w+ +0x|#\d* ")
+
+
+def message(lines: Sequence[str]) -> str:
+    """Return the message of the crash with which a log ends, or "" if there is none."""
+    ordinary = 0
+    for at in reversed(range(len(lines))):
+        line = lines[at][:1000].rstrip()
+        if line == "Traceback (most recent call last):":  # an exception may have any name
+            return next((later for later in lines[at + 1 :] if later[:1].strip()), "")
+        if _MESSAGE.search(line):
+            goes_on = line.endswith(":")  # as Rust's does
+            return " ".join(part.strip() for part in lines[at : at + 1 + goes_on])
+        ordinary += not _STACK.match(line)
+        if ordinary > SURVIVED_LINES:
+            break
+    return ""
+
+
+def tail(log: bytes) -> list[str]:
+    """Return the lines at the end of a log."""
+    return log[-TAIL_BYTES:].decode(errors="replace").rstrip().splitlines()
+
+
+def excerpt(log: bytes, count: int) -> list[str]:
+    """Return the last lines of a log, after the message of a crash if that is further up."""
+    lines = tail(log)
+    last, said = lines[-count:], message(lines)
+    return last if said in " ".join(map(str.strip, last)) else [said, "…", *last]
