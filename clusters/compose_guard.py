@@ -64,7 +64,7 @@ def _mounts(service: Facts, users: Facts) -> Iterator[str]:
                 f" mount it read-only ({mount['target']}:ro), or use an ordinary volume"
             )
     for source in service.get("volumes_from", ()):
-        kind, container, access, *_ = *source.split(":"), "", ""
+        kind, container, access, *_ = f"{source}::".split(":")
         if kind == "container" and access != "ro" and not service_of(container, users):
             yield f"may write to the volumes of the container {container}: add `:ro` in `volumes_from`"
 

@@ -113,6 +113,11 @@ class Act:
         """Return whether the proof succeeds now, or None if it gives no answer."""
         return await self._run("proof")
 
+    async def may_last(self) -> bool:
+        """Return whether the fault may still be in force. A pause ends without `undo` if its node is killed."""
+        shows = await self.shows()
+        return shows or (self.is_open and (shows is None or not self.undo_may_fail))
+
     async def dismiss_guard(self) -> None:
         """Do not undo the fault when this process ends."""
         guard, self._guard = self._guard, None

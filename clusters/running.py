@@ -108,12 +108,8 @@ class RunningCluster(Described):
 
     async def still_harmed(self) -> list[str]:
         acts = list(self._acts.values())
-        shown = await _all(act.shows() for act in acts)
-        return [
-            f"{act.name} has not ended"
-            for act, shows in zip(acts, shown, strict=True)
-            if shows or act.is_open
-        ]
+        lasting = await _all(act.may_last() for act in acts)
+        return [f"{act.name} has not ended" for act, lasts in zip(acts, lasting, strict=True) if lasts]
 
     # Faults.
 
