@@ -77,15 +77,6 @@ class Bypasses:
                 " load the kernel modules tcp_diag, udp_diag and unix_diag"
             )
 
-    def unknown_caller(self, node: str, address: Address) -> None:
-        """Note that bytes reached a node during a fault, from a caller that may be any node."""
-        self._note_tcp(
-            node,
-            address,
-            f"a caller of {node} at {_text(address)} closed before its node was known, so its bytes passed a fault;"
-            " bind the nodes' outgoing sockets to the host of node.listen",
-        )
-
     def _note_hidden(self) -> None:
         now_s = time.monotonic()
         self._hidden = {process: self._hidden.get(process, now_s) for process in self._owners.hidden()}

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -28,6 +28,8 @@ from crosswind.clusters.sockets import inode_of
 
 # The last number of a node's public address is that of its real one and this.
 PUBLIC = 100
+# The most connections that are accepted at a time.
+BATCH = 128
 
 # {node: {port's name: address}}
 Book = dict[str, dict[str, Address]]
@@ -115,18 +117,21 @@ class Doors(Network):
         self._loop.add_reader(listener, self._accept, listener, node, real)
 
     def _accept(self, listener: socket.socket, node: str, real: Address) -> None:
-        caller = accept(listener)
-        if caller is None:
-            return
-        prepare(caller)
-        try:
-            source = self._caller(caller.getpeername(), caller.getsockname())
-            host = self._hosts.get(source or CLIENT)
-            if source is None:
-                source = self._stand_in(node, caller)
-        except OSError:  # it was gone again
-            caller.close()
-            return
+        """Take all waiting connections, so that one search finds their callers. A busy host would else fall behind."""
+        ends: dict[socket.socket, tuple[Address, Address]] = {}
+        while len(ends) < BATCH and (caller := accept(listener)):
+            try:
+                ends[caller] = caller.getpeername(), caller.getsockname()
+            except OSError:  # it was reset
+                caller.close()
+        for caller, source in zip(ends, self._callers(list(ends.values())), strict=True):
+            prepare(caller)
+            self._carry(caller, source, node, real)
+
+    def _carry(self, caller: socket.socket, source: str | None, node: str, real: Address) -> None:
+        host = self._hosts.get(source or CLIENT)
+        if source is None:
+            source = self._most_harmed(node)
         if source in (CLIENT, node):
             there = back = Link(source or "client", node, 0.0, Random(0), http2=False)
             route = Route()
@@ -144,31 +149,22 @@ class Doors(Network):
         )
         route.connections[connection] = None
 
-    def _caller(self, source: Address, called: Address) -> str | None:
-        """Return the node that opened a connection, or CLIENT; None if the caller has closed its socket already."""
-        if source[0] in self._node_at:
-            return self._node_at[source[0]]
-        inode = inode_of(source, called)
-        if node := self._owners.find([inode]).get(inode):
-            return node
-        return CLIENT if inode and inode_of(source, called) else None
+    def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
+        """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
+        inodes = [inode_of(*pair) for pair in ends]
+        owners = self._owners.find(inodes)
+        for (source, called), inode in zip(ends, inodes, strict=True):
+            node = owners.get(inode) or self._node_at.get(source[0])
+            yield node or (CLIENT if inode_of(source, called) else None)
 
-    def _stand_in(self, node: str, caller: socket.socket) -> str:
-        """Return the source whose link carries what an unknown caller has sent to a node.
+    def _most_harmed(self, node: str) -> str:
+        """Return the peer with the worst links to a node: an unknown caller may be that peer, and must not get past."""
 
-        If a fault harms all links of the node alike, any of them is right. If it harms only some, it is not proven.
-        """
-        fates = {
-            (link.cut, link.extra_s, self._links[b, a].cut): a
-            for (a, b), link in self._links.items()
-            if b == node
-        }
-        if fates.keys() <= {(None, 0.0, None)} or not _has_sent(caller):
-            return CLIENT
-        if len(fates) == 1:
-            return next(iter(fates.values()))
-        self._bypasses.unknown_caller(node, caller.getsockname())
-        return CLIENT
+        def harm(peer: str) -> tuple[bool, bool, float]:
+            there, back = self._links[peer, node], self._links[node, peer]
+            return "packets" in (there.cut, back.cut), there.cut is not None, there.extra_s
+
+        return max((peer for peer in self.real if peer != node), key=harm, default=CLIENT)
 
     def close(self) -> None:
         if self._watching:
@@ -177,14 +173,6 @@ class Doors(Network):
             self._loop.remove_reader(listener)
             listener.close()
         super().close()
-
-
-def _has_sent(caller: socket.socket) -> bool:
-    """Return whether a caller that has closed has sent bytes, unlike a probe of the port."""
-    try:
-        return bool(caller.recv(1, socket.MSG_PEEK))
-    except BlockingIOError:  # its bytes, or its end, are still in flight
-        return True
 
 
 def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:

@@ -166,26 +166,24 @@ def test_a_held_greeting_proves_nothing_on_a_link_that_was_never_used(has_talked
     in_lab(test)
 
 
-@pytest.mark.parametrize(("cut", "source"), [(TO_A, "None"), (TO_A[:1], "(real[0][:-1] + '2', 0)")])
-def test_a_caller_that_has_closed_is_cut_if_its_link_must_be(cut, source):
+@pytest.mark.parametrize("link", TO_A)
+def test_a_caller_that_has_closed_does_not_pass_a_cut(link):
     async def test(lab):
         lab.do("a", LISTEN)
-        lab.do("b", f"c = create_connection(public, source_address={source}); c.send(b'hello'); c.close()")
-        await lab.doors.cut(cut, "packets")
+        lab.do(link[0], f"{SEND}; c.close()")
+        await lab.doors.cut([link], "packets")
         await until_held(lab)
-        assert lab.doors.bypasses() == []
+        assert not any(facts["passed_bytes"] for facts in lab.doors.facts(TO_A).values())
 
     in_lab(test)
 
 
-@pytest.mark.slow
-def test_a_caller_that_has_closed_does_not_pass_a_cut_unnoticed():
+def test_a_caller_that_has_closed_is_known_by_the_address_that_it_bound():
     async def test(lab):
         lab.do("a", LISTEN)
-        lab.do("b", f"{SEND}; c.close()")
-        await lab.doors.cut(TO_A[:1], "packets")
-        await lab.receive()
-        assert "closed before its node was known" in lab.doors.bypasses()[0]
+        own = lab.doors.real["b"]["kv"][0], 0
+        lab.do("b", f"c = create_connection(public, source_address={own}); c.send(b'hello'); c.close()")
+        assert await lab.receive() == lab.doors.public["b"]["kv"][0]
 
     in_lab(test)
 
