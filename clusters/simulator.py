@@ -316,6 +316,9 @@ class SimCluster(Harms):
         leader = await self.leader()
         if leader is None:
             return None
+        replica = self._nodes[leader].replica
+        if self.knobs.shares_silence and not (replica and replica.is_current):
+            return None  # /cluster-state waits for that too
         views = self._nodes[leader].registry.views()
         return {"node": leader, "workers": {v.id: "online" if v.online else "offline" for v in views}}
 

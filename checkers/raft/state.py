@@ -28,6 +28,7 @@ def long_life() -> Iterator[tuple[str, str]]:
         yield "session", _line({"client": name})
     for address in ("a:1", "a:2"):
         yield "command", _line({"op": "register_worker", "worker": "w", "address": address, "cloud": "é"})
+    yield "command", _line({"op": "worker_silence", "silent_ms": {"w": 1500}})
     numbers = count()
     # (the expected value, the new one): the register is unset at first.
     for expected, value in (
@@ -62,6 +63,7 @@ class State:
         self._lists: dict[str, list[str]] = {}
         self._registers: dict[str, str] = {}
         self._workers: dict[str, dict[str, str]] = {}
+        self._silent_ms: dict[str, int] = {}
         # {client: [the index at which its session was opened, its last command, the answer, when that was]}
         self._sessions: dict[str, list[Any]] = {}
         # {(client, sequence number): the answer to the command}
@@ -80,6 +82,8 @@ class State:
                 self._tick()
             elif said["op"] == "register_worker":
                 self._workers[said["worker"]] = {"address": said["address"], "cloud": said["cloud"]}
+            elif said["op"] == "worker_silence":
+                self._silent_ms = {**said["silent_ms"]}
             else:
                 return self._apply_once(index, said)
         except (ValueError, TypeError, KeyError):
@@ -122,6 +126,7 @@ class State:
                 yield "list", key, values[start : start + PIECE]
         yield from (("register", *item) for item in self._registers.items())
         yield from (("worker", *item) for item in self._workers.items())
+        yield from (("silence", *item) for item in self._silent_ms.items())
         yield from (("session", client, *session) for client, session in self._sessions.items())
 
     def _open(self, index: int, client: str) -> str:

@@ -1,17 +1,18 @@
 """Workers: the leader marks a stopped worker offline within 20 s, and online again within 20 s of its return.
 
+A change of leader neither makes a healthy worker offline nor a stopped one online.
 Judged from the recorded answers of the leader's /cluster-state.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import takewhile
+from itertools import dropwhile, pairwise, takewhile
 
 from crosswind.checkers.calm import still_harmed
 from crosswind.checkers.history import FaultWindow, History
-from crosswind.checkers.host import TOO_SLOW, Met, judge, only_too_slow
-from crosswind.checkers.raft.answers import worker_states
+from crosswind.checkers.host import TOO_SLOW, Met, judge, lag_within, only_too_slow
+from crosswind.checkers.raft.answers import answers, worker_states
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, seconds
 
@@ -20,6 +21,14 @@ BOUND_NS = 20 * NS_PER_S
 # The last answer counts as the state at the end of the run if it is no older than this.
 RECENT_NS = 5 * NS_PER_S
 ONLINE = "online"
+# The time between two questions to the leader.
+POLL_NS = NS_PER_S
+# What changes so soon after a change of leader is taken to come from it.
+HANDOVER_NS = 3 * NS_PER_S
+# No worker misses three heartbeats in a shorter time, not even in the simulator.
+SILENCE_NS = 4 * NS_PER_S
+# Faults that leave the way from a worker to the next leader open.
+_OF_PROCESSES = frozenset({"kill", "stop", "pause", "power-off", "workers"})
 
 
 def workers(history: History) -> Verdict:
@@ -34,6 +43,13 @@ def workers(history: History) -> Verdict:
         for worker in fault.nodes:
             if worker in names:
                 judge_.judge_stop(fault, worker)
+    caused = [anomaly for worker in names for anomaly in judge_.caused_by_leaders(worker)]
+    boots = [log[0] for logs in history.events.values() for log in logs if log]
+    warnings = []
+    if not boots or any(boot.get("shares_silence") for boot in boots):
+        judge_.anomalies += caused
+    elif caused:
+        warnings.append(f"{caused[0].message}; this run's nodes did not share the workers' silence")
     end_ns = (history.facts.get("phases") or {}).get("end", states[-1]["time_ns"])
     if end_ns - states[-1]["time_ns"] > RECENT_NS:
         judge_.unknown.append("the leader did not answer for its workers at the end of the run")
@@ -53,6 +69,7 @@ def workers(history: History) -> Verdict:
         f"{stops}all {len(names)} workers were online at the end",
         anomalies=[] if excuses else judge_.anomalies,
         unknown=unknown,
+        warnings=warnings,
         evidence={
             "host_too_slow": only_too_slow(unknown),
             "workers": len(names),
@@ -71,6 +88,64 @@ class _Judge:
         self.anomalies: list[Anomaly] = []
         self.unknown: list[str] = []
         self.stops = self.slowest_offline_ns = self.slowest_online_ns = 0
+        elected: dict[int, int] = {}
+        for seen in answers(history):
+            if seen["role"] == "leader":
+                elected.setdefault(seen["term"], seen["time_ns"])
+        # The times of the last answer before each change of leader, and of the first one after it.
+        self._changes = [
+            (one["time_ns"], other["time_ns"])
+            for one, other in pairwise(self._states)
+            if one["node"] != other["node"]
+            or any(one["time_ns"] < at <= other["time_ns"] for at in elected.values())
+        ]
+
+    def caused_by_leaders(self, worker: str) -> Iterator[Anomaly]:
+        """Yield each time that the worker went offline with a change of leader, though nothing silenced it."""
+        for before, state in pairwise(self._states):
+            at_ns = state["time_ns"]
+            if before["workers"].get(worker) != ONLINE or state["workers"].get(worker) == ONLINE:
+                continue
+            is_new = any(left_ns < at_ns <= came_ns + HANDOVER_NS for left_ns, came_ns in self._changes)
+            if is_new and not self._may_be_silent(worker, before["time_ns"] - BOUND_NS, at_ns):
+                message = f"the new leader {state['node']} reported {worker} offline, although it was healthy"
+                yield Anomaly("offline-after-election", message, time_ns=at_ns)
+
+    def _may_be_silent(self, worker: str, since_ns: int, at_ns: int) -> bool:
+        """Return whether a fault, an exit or the host may have held back three heartbeats before at_ns."""
+        history = self._history
+        return (
+            lag_within(history.lag, since_ns, at_ns) >= SILENCE_NS
+            or any(ended.get("node") == worker for ended in history.facts.get("exits") or ())
+            or any(
+                (worker in fault.nodes or fault.nemesis not in _OF_PROCESSES)
+                and fault.inject_ns <= at_ns - SILENCE_NS
+                and (fault.healed_ns is None or fault.healed_ns >= since_ns)
+                for fault in history.faults()
+            )
+        )
+
+    def _judge_staying_offline(self, worker: str, since_ns: int, until_ns: int) -> None:
+        """Judge that a stopped worker stays offline. A leader that fails right after it marked the worker may
+        not have committed that; so the next two answers may still show it online."""
+        seen = [*self._seen(worker, since_ns, until_ns)]
+        later = [*dropwhile(lambda answer: answer[1], seen)]
+        back = [at for at, (_, is_online) in enumerate(later) if is_online]
+        # A heartbeat may still be on its way when the worker stops.
+        back = [
+            at for at in back if later[0][0] > since_ns + SILENCE_NS or later[at][0] > since_ns + BOUND_NS
+        ]
+        if back and back[-1] > 2:
+            at_ns = later[back[0]][0]
+            message = f"{worker} was reported offline and then online again, although it was still stopped"
+            self.anomalies.append(Anomaly("online-while-stopped", message, time_ns=at_ns))
+
+    def _leaderless_ns(self, since_ns: int, until_ns: int) -> int:
+        """Return how long no leader answered between two leaders."""
+        return sum(
+            max(0, min(came_ns, until_ns) - max(left_ns + POLL_NS, since_ns))
+            for left_ns, came_ns in self._changes
+        )
 
     def judge_stop(self, fault: FaultWindow, worker: str) -> None:
         """Judge one fault on a worker. A fault shorter than the bound may go unnoticed."""
@@ -81,6 +156,7 @@ class _Judge:
         until_ns = last_ns if fault.heal_ns is None else min(last_ns, fault.heal_ns)
         took_ns = self._await(worker, fault.injected_ns, until_ns, online=False, must=fault.heal_ns is None)
         self.slowest_offline_ns = max(self.slowest_offline_ns, took_ns)
+        self._judge_staying_offline(worker, fault.injected_ns, until_ns)
         if fault.healed_ns is not None:
             again = [
                 other.inject_ns
@@ -92,7 +168,7 @@ class _Judge:
             self.slowest_online_ns = max(self.slowest_online_ns, took_ns)
 
     def judge_end(self, name: str) -> None:
-        """Judge that the worker is online in the last answer. A new leader learns of it by a heartbeat, so
+        """Judge that the worker is online in the last answer. It may still be looking for the leader, so
         only a worker missing for longer than the bound is an anomaly."""
         last = self._states[-1]
         missing = list(takewhile(lambda s: s["workers"].get(name) != ONLINE, reversed(self._states)))
@@ -130,12 +206,14 @@ class _Judge:
         return 0
 
     def _is_late(self, worker: str, since_ns: int, wrong_ns: int, online: bool) -> bool:
-        met = judge(self._history.lag, since_ns, wrong_ns, BOUND_NS)
+        # Without a leader, a stopped worker cannot be told from a healthy one.
+        bound_ns = BOUND_NS + (0 if online else self._leaderless_ns(since_ns, wrong_ns))
+        met = judge(self._history.lag, since_ns, wrong_ns, bound_ns)
         if met is Met.LATE:
             message = (
                 f"{worker} {'ran again' if online else 'was stopped'}, but {seconds(wrong_ns - since_ns)}"
                 f" later the leader still reported it {'offline' if online else 'online'}; the limit is"
-                f" {seconds(BOUND_NS)}"
+                f" {seconds(bound_ns)}"
             )
             kind = "slow-to-come-back" if online else "slow-to-notice"
             self.anomalies.append(Anomaly(kind, message, time_ns=since_ns))

@@ -63,6 +63,8 @@ class Knobs:
     max_inflight:    how many messages with entries a follower may leave unanswered
     tick_ms:         how often the leader tells the state machine that time has passed
     shell:           run the real asyncio shell and the real log around the replicas, not simulated ones
+    shares_silence:  leaders report the workers' silence through the log. Off for a run that was saved without this
+                     knob, so that it replays step by step
     """
 
     max_batch: int = 64
@@ -79,6 +81,7 @@ class Knobs:
     max_inflight: int = 64
     tick_ms: int = 60_000
     shell: bool = False
+    shares_silence: bool = True
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -117,7 +120,7 @@ def from_json(said: Any) -> Knobs:
             raise KnobError(f"knob {name} is {said[name]!r}; expected a value such as {_DEFAULTS[name]!r}")
         if not _is_possible(name, value):
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
-    made: Any = values
+    made: Any = {"shares_silence": False} | values
     return Knobs(**made)
 
 

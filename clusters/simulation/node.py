@@ -19,6 +19,7 @@ from crosswind.clusters.simulation.network import Network
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from crosswind.system.orchestrator.control_plane.replica import Outcome, ReadOutcome, Replica
 from crosswind.system.orchestrator.control_plane.requests import Proposal, Reading, Refusal, Requests
+from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
 from crosswind.system.orchestrator.raft.messages import (
     AppendEntries,
@@ -186,7 +187,8 @@ class SimNode:
         self.do(_nothing)
 
     def _make_handler(self, replica: Replica) -> Requests:
-        self.registry = Registry(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
+        kind = ReplicatedRegistry if self._knobs.shares_silence else Registry
+        self.registry = kind(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
         world = self.world
         return Requests(world.cluster_id, self.name, self.boot, self._peers, replica, self.registry)
 
@@ -440,6 +442,7 @@ class SimNode:
                 fields = {
                     "pid": 1000 * (self.number + 1) + self.boot,
                     "cluster": self.world.cluster_id,
+                    "shares_silence": self._knobs.shares_silence,
                 } | fields
             head = {"v": 1, "node": self.name, "boot": self.boot, "seq": len(self._log)}
             self._log.append({**head, "time_ns": now_ns, "event": event, **fields})

@@ -373,11 +373,8 @@ def test_kill_9_of_the_leader_loses_nothing_and_forgets_no_worker(three: Nodes) 
     three.kill(old)
     new = three.leader()
     assert new != old
-    # A worker that the new leader has not heard of counts as offline.
-    assert (
-        wait_for(lambda: workers_at(three, new), "the new leader's workers")["worker-gcp-1"]["status"]
-        == "offline"
-    )
+    assert wait_for(lambda: workers_at(three, new), "the new leader's workers")["worker-gcp-1"]
+    wait_for(lambda: workers_at(three, new)["worker-gcp-1"]["status"] == "offline", "a silent worker offline")
     asyncio.run(after([str(i) for i in range(20)]))
     three.start(old)
 

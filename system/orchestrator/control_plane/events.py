@@ -49,7 +49,7 @@ class EventFile:
             for path in earlier:
                 path.replace(directory / LAST)
         # The fields of the `boot` event that the replica does not know.
-        self._boot_fields = {"pid": os.getpid(), "cluster": cluster}
+        self._boot_fields = {"pid": os.getpid(), "cluster": cluster, "shares_silence": True}
         self._now_ns = now_ns
         self._seq = 0
         self._lines: list[str] = []

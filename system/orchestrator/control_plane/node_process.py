@@ -27,10 +27,10 @@ from crosswind.system.orchestrator.control_plane.election_clock import ElectionC
 from crosswind.system.orchestrator.control_plane.events import RECENT_BYTES, EventFile
 from crosswind.system.orchestrator.control_plane.http import HttpServer
 from crosswind.system.orchestrator.control_plane.metrics import Metrics
-from crosswind.system.orchestrator.control_plane.registry import Registry
 from crosswind.system.orchestrator.control_plane.replica import Replica
 from crosswind.system.orchestrator.control_plane.requests import Requests
 from crosswind.system.orchestrator.control_plane.service import Service
+from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
 from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
 from crosswind.system.orchestrator.control_plane.transport import GrpcTransport
 from crosswind.system.orchestrator.control_plane.wal import Wal, WalError
@@ -102,7 +102,7 @@ class NodeProcess:
         self._replica = _replica(config, wal, self._transport, events)
         self._driver.attach(self._replica)
         self._metrics.watch(self._replica)
-        registry = Registry(self._replica, config.worker_offline_after_s)
+        registry = ReplicatedRegistry(self._replica, config.worker_offline_after_s)
         self._http = HttpServer(self._driver, registry, self._metrics, config.peers)
         requests = Requests(
             config.cluster_id, config.node_id, events.boot, config.peers, self._replica, registry

@@ -29,10 +29,20 @@ class Transport(Protocol):
         """Queue a message. It may be lost, delayed, duplicated or reordered. Return at once."""
 
 
+class Reporter(Protocol):
+    """A source of commands that the leader proposes by itself."""
+
+    def report(self) -> bytes | None:
+        """Return a command if one is due. A leader asks at least once between two of Raft's heartbeats."""
+
+    def note_applied(self) -> None:
+        """Look at the state machine, which has applied entries or a snapshot. Every node calls this."""
+
+
 class EventLog(Protocol):
     def write(self, event: str, **fields: Any) -> None:
         """Add an event (docs/event-log.md). The event log itself adds `v node boot seq time_ns`, and
-        `pid cluster` for the `boot` event, since the replica does not know them."""
+        `pid cluster shares_silence` for the `boot` event, since the replica does not know them."""
 
     def flush(self) -> None:
         """Hand the events to the kernel. The replica calls this before any message or answer leaves."""

@@ -40,7 +40,7 @@ class WorkerView:
 
 class Registry:
     """The time of each worker's last heartbeat in the current term.
-    A new leader has received none, so it sees every worker as offline until that worker's first call.
+    A new leader has received none; ReplicatedRegistry (silence.py) adds what earlier leaders knew.
 
     offline_after_s: a worker without a heartbeat for this long is offline
     """

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from crosswind.system.orchestrator.control_plane.ports import Disk, EventLog, Transport
+from crosswind.system.orchestrator.control_plane.ports import Disk, EventLog, Reporter, Transport
 from crosswind.system.orchestrator.control_plane.state_machine import TICK, Applied, StateMachine
 from crosswind.system.orchestrator.raft.ledger import ENTRIES_PER_EVENT
 from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
@@ -112,6 +112,7 @@ class Replica:
         on_transition: Callable[[str], None] | None = None,
     ) -> None:
         self.machine = machine
+        self.reporter: Reporter | None = None
         self.applied_index = self.applied_term = 0
         self._snapshot_entries = config.snapshot_entries
         # The size of the commands that were applied since the last snapshot was taken.
@@ -144,11 +145,21 @@ class Replica:
         """The time at which on_time is due."""
         return self.node.next_deadline_ns
 
+    @property
+    def is_current(self) -> bool:
+        """Return whether this node leads and has applied all that earlier leaders committed."""
+        return self.node.state is State.LEADER and self.applied_term == self.node.current_term
+
     def on_time(self, now_ns: int) -> None:
         self.node.on_time(now_ns)
         if now_ns - self._ticked_ns >= self.node.config.tick_ns and self.node.state is State.LEADER:
             self._ticked_ns = now_ns
             self.node.propose(now_ns, EntryKind.COMMAND, TICK)
+        self._report(now_ns)
+
+    def _report(self, now_ns: int) -> None:
+        if self.reporter is not None and self.is_current and (command := self.reporter.report()):
+            self.node.propose(now_ns, EntryKind.COMMAND, command)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> str | None:
         """Return None, or the reason if the message was refused because no correct voter sends it."""
@@ -186,6 +197,7 @@ class Replica:
             self._answer(done, NotLeader(error.leader_id))
         else:
             self._reads[read_id] = _PendingRead(self.node.current_term, query, done)
+            self._report(now_ns)  # reads put the timer off
 
     def status(self) -> Status:
         node = self.node
@@ -291,6 +303,8 @@ class Replica:
             if entry.command == TICK:
                 self._ticked_ns = now_ns
             self._apply(entry)
+        if self.reporter is not None:
+            self.reporter.note_applied()
 
     def _restore(self, snapshot: Snapshot) -> None:
         prepared, self._prepared = self._prepared, None

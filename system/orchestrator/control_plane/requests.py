@@ -130,6 +130,8 @@ class Requests:
                 return self._status()
             case worker_pb2.HeartbeatRequest():
                 return self._heartbeat(request.worker_id)
+            case worker_pb2.RegisterWorkerRequest():
+                self._heartbeat(request.worker_id)  # a sign of life, however long the commit takes
             case pb.OpenSessionRequest():
                 return Proposal(EntryKind.SESSION, _encode({"client": request.client_id}).encode())
         return Proposal(EntryKind.COMMAND, _encode(_command(request)).encode())

@@ -59,6 +59,7 @@ class StateMachine:
       {"op": "put", "client", "seq", "key", "value"}               result {"index"}
       {"op": "cas", "client", "seq", "key", "value", "expected"}   result {"index", "swapped"}
       {"op": "register_worker", "worker", "address", "cloud"}      result {"index"}
+      {"op": "worker_silence", "silent_ms": {worker: integer}}     result {"index"}
       {"op": "tick"}, which removes expired sessions            result {"index"}
     A session entry's command is {"client"}, result {"index"}.
     `seq` is an integer from 0 on. `expected` is null if the register should be unset. A worker's last
@@ -75,6 +76,8 @@ class StateMachine:
         self.lists: dict[str, list[str]] = {}
         self.registers: dict[str, str] = {}
         self.workers: dict[str, dict[str, str]] = {}
+        # The last report of how long each worker was silent (silence.py). It is replaced, never changed.
+        self.silent_ms: dict[str, int] = {}
         self.sessions: dict[str, Session] = {}
         self.ticks = 0
 
@@ -86,11 +89,7 @@ class StateMachine:
             command = self._read(entry.command)
             if entry.kind is EntryKind.SESSION:
                 return self._open_session(entry.index, command)
-            if command.get("op") == "register_worker":
-                return self._register_worker(entry.index, command)
-            if command.get("op") == "tick":
-                return self._tick(entry.index)
-            return self._apply_once(entry.index, command)
+            return self._apply_command(entry.index, command)
         except _MalformedError:
             return Applied(entry.index, "malformed", {})
 
@@ -103,14 +102,14 @@ class StateMachine:
         lists = [(key, tuple(values)) for key, values in self.lists.items()]
         registers, workers = tuple(self.registers.items()), tuple(self.workers.items())
         sessions = self._session_rows()
-        ticks = self.ticks
+        ticks, silences = self.ticks, self.silent_ms.items()
 
         def rows() -> Iterator[tuple[Any, ...]]:
             yield "ticks", ticks
             for key, values in lists:
                 for start in range(0, len(values), CHUNK):
                     yield "list", key, values[start : start + CHUNK]
-            for name, items in (("register", registers), ("worker", workers)):
+            for name, items in (("register", registers), ("worker", workers), ("silence", silences)):
                 for key, value in items:
                     yield name, key, value
             yield from sessions
@@ -125,7 +124,7 @@ class StateMachine:
 
     def restore(self, data: bytes) -> None:
         """Replace the state by an encoded one."""
-        self.lists, self.registers, self.workers, self.sessions = {}, {}, {}, {}
+        self.lists, self.registers, self.workers, self.sessions, self.silent_ms = {}, {}, {}, {}, {}
         for line in _lines(data):
             match json.loads(line):
                 case ["ticks", ticks]:
@@ -136,6 +135,8 @@ class StateMachine:
                     self.registers[key] = value
                 case ["worker", worker, facts]:
                     self.workers[worker] = facts
+                case ["silence", worker, silent_ms]:
+                    self.silent_ms[worker] = silent_ms
                 case ["session", client, *fields]:
                     self.sessions[client] = Session(*fields)
 
@@ -154,6 +155,16 @@ class StateMachine:
             raise _MalformedError
         return decoded
 
+    def _apply_command(self, index: int, command: dict[str, Any]) -> Applied:
+        match command.get("op"):
+            case "register_worker":
+                return self._register_worker(index, command)
+            case "worker_silence":
+                return self._note_silence(index, command.get("silent_ms"))
+            case "tick":
+                return self._tick(index)
+        return self._apply_once(index, command)
+
     def _open_session(self, index: int, command: dict[str, Any]) -> Applied:
         client = _text(command, "client")
         if client in self.sessions:
@@ -165,6 +176,12 @@ class StateMachine:
     def _register_worker(self, index: int, command: dict[str, Any]) -> Applied:
         worker = _text(command, "worker")
         self.workers[worker] = {"address": _text(command, "address"), "cloud": _text(command, "cloud")}
+        return Applied(index, "applied", {"index": index})
+
+    def _note_silence(self, index: int, silent_ms: Any) -> Applied:
+        if not isinstance(silent_ms, dict) or any(type(ms) is not int for ms in silent_ms.values()):
+            raise _MalformedError
+        self.silent_ms = dict(silent_ms)
         return Applied(index, "applied", {"index": index})
 
     def _tick(self, index: int) -> Applied:

@@ -1,0 +1,93 @@
+"""The workers' silence as replicated state, so that a change of leader neither causes nor hides an offline worker.
+
+The leader counts how long each worker has been silent, and reports that through the log. The next leader counts on
+from the last report. A worker cannot send a heartbeat while no node leads, so such time never uses up the
+worker's last heartbeat interval.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from crosswind.system.orchestrator.control_plane.registry import MISSED_HEARTBEATS, Registry, WorkerView
+from crosswind.system.orchestrator.control_plane.replica import Replica
+
+# A report is due when a silence has changed by this share of a heartbeat interval. The share is smaller while
+# the leader waits for a worker, so that even leaders that fail quickly add to its silence.
+STEP, SMALL_STEP = 0.5, 0.05
+
+
+class ReplicatedRegistry(Registry):
+    """A registry that counts on where the last leader stopped. It becomes the replica's `reporter`."""
+
+    def __init__(
+        self, replica: Replica, offline_after_s: float, now_s: Callable[[], float] = time.monotonic
+    ) -> None:
+        super().__init__(replica, offline_after_s, now_s)
+        self._interval_s = offline_after_s / MISSED_HEARTBEATS
+        # A leader that did nothing for this long was paused.
+        self._stalled_s = replica.node.config.election_max_ns / 1e9
+        # The term in which this node counts, and each worker's silence at the time _counted_s.
+        self._tenure: int | None = None
+        self._silent_s: dict[str, float] = {}
+        self._counted_s = self._next_report_s = now_s()
+        # The last report that this node applied, when it did, and the last one that it proposed.
+        self._applied, self._applied_s = replica.machine.silent_ms, now_s()
+        self._proposed_s: dict[str, float] = {}
+        replica.reporter = self
+
+    def views(self) -> Iterator[WorkerView]:
+        """Yield all registered workers, ordered by id. Only a replica that `is_current` knows them."""
+        self._count()
+        for view in super().views():
+            yield replace(view, online=self._silent_s[view.id] < self.offline_after_s)
+
+    def report(self) -> bytes | None:
+        """Return the command that reports the workers' silence, if a report is due."""
+        if not self._replica.machine.workers or self._now_s() < self._next_report_s:
+            return None
+        self._next_report_s = self._now_s() + min(SMALL_STEP * self._interval_s, self._stalled_s) / 4
+        self._count()
+        if not any(map(self._is_due, self._silent_s)):
+            return None
+        self._proposed_s = self._silent_s
+        silent_ms = {name: math.ceil(silent_s * 1000) for name, silent_s in self._silent_s.items()}
+        return json.dumps({"op": "worker_silence", "silent_ms": silent_ms}, separators=(",", ":")).encode()
+
+    def _is_due(self, worker: str) -> bool:
+        silent_s, proposed_s = self._silent_s[worker], self._proposed_s.get(worker)
+        if proposed_s is None or silent_s < proposed_s or proposed_s < silent_s == self.offline_after_s:
+            return True
+        is_missed = worker not in self._heard_s or silent_s > self._interval_s
+        step = SMALL_STEP if is_missed else STEP
+        return silent_s - proposed_s >= step * self._interval_s
+
+    def note_applied(self) -> None:
+        """Note the time at which a new report was applied."""
+        if self._replica.machine.silent_ms is not self._applied:
+            self._applied, self._applied_s = self._replica.machine.silent_ms, self._now_s()
+
+    def _count(self) -> None:
+        """Bring every worker's silence up to now."""
+        self._forget_earlier_terms()
+        now_s = self._now_s()
+        tenure = self._replica.node.current_term if self._replica.is_current else None
+        takes_over = tenure is None or tenure != self._tenure
+        if takes_over:
+            self._tenure, self._counted_s, self._proposed_s = tenure, self._applied_s, {}
+            self._silent_s = {name: silent_ms / 1000 for name, silent_ms in self._applied.items()}
+        passed_s = now_s - self._counted_s
+        listened = not takes_over and passed_s <= self._stalled_s
+        most_s = self.offline_after_s - (0 if listened else self._interval_s)
+        counted = {}
+        for name in self._replica.machine.workers:
+            before_s, heard_s = self._silent_s.get(name, 0.0), self._heard_s.get(name)
+            if heard_s is not None and (takes_over or heard_s >= self._counted_s):
+                counted[name] = min(now_s - heard_s, most_s)
+            else:
+                counted[name] = max(before_s, min(before_s + passed_s, most_s))
+        self._silent_s, self._counted_s = counted, now_s

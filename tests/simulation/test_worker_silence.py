@@ -1,0 +1,135 @@
+"""A change of leader neither causes nor hides an offline worker, and the checker `workers` sees both."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from crosswind.checkers.raft.workers import workers
+from crosswind.clusters.simulation import knobs, node
+from crosswind.clusters.simulator import SimCluster
+from crosswind.system.orchestrator.control_plane.registry import Registry
+from tests.checkers.build import fault, history, ops
+
+STOP_S, END_S = 6, 46
+
+
+class Forgiving(Registry):
+    """A broken registry that gives every worker a new start in each term."""
+
+    def views(self):
+        self._forget_earlier_terms()
+        for name in self._replica.machine.workers:
+            self._heard_s.setdefault(name, self._now_s())
+        return super().views()
+
+
+def watched(target, up_s, down_s):
+    """Stop the first worker, and kill the target again and again. Return the history of the leaders' answers."""
+    cluster = SimCluster(3, knobs=knobs.Knobs(snapshot_entries=20), workers=True)
+    states, observations = [], []
+
+    async def harm():
+        await asyncio.sleep(STOP_S - cluster.now_ns() / 1e9)
+        await cluster.stop_nodes(cluster.workers[:1])
+        while cluster.now_ns() / 1e9 + up_s + down_s < END_S:
+            await asyncio.sleep(up_s)
+            hit = cluster.nodes if target == "all" else [await cluster.leader() or cluster.nodes[0]]
+            await cluster.kill(hit, lose_unsynced=True)
+            await asyncio.sleep(down_s)
+            await cluster.start_nodes(hit)
+        await asyncio.sleep(END_S - cluster.now_ns() / 1e9)
+        await cluster.start_nodes(cluster.workers[:1])
+        await asyncio.sleep(5)
+
+    async def watch():
+        await cluster.start()
+        harming = asyncio.ensure_future(harm())
+        await asyncio.sleep(4)
+        while not harming.done():
+            now = {"time_ns": cluster.now_ns()}
+            observations.extend(
+                now | {"node": name} | one for name, one in (await cluster.statuses()).items()
+            )
+            if state := await cluster.worker_states():
+                states.append(now | state)
+            await asyncio.sleep(0.5)
+        await harming
+        await cluster.stop()
+
+    cluster.loop.run_until_complete(watch())
+    stop = fault(1, "workers", cluster.workers[:1], STOP_S * 1000, END_S * 1000)
+    facts = {"workers": cluster.workers}
+    return history(ops(faults=stop), facts=facts, worker_states=states, observations=observations)
+
+
+@pytest.fixture(autouse=True)
+def real_timeout(monkeypatch):
+    monkeypatch.setattr(node, "OFFLINE_AFTER_S", 15.0)
+
+
+@pytest.mark.parametrize(
+    ("target", "up_s", "down_s", "within_s"),
+    [
+        ("leader", 3, 1, 17),
+        ("leader", 1, 1, 20),
+        ("all", 18, 1, 16),
+        ("all", 2.5, 0.1, 25),
+        ("all", 1, 20, 38),
+    ],
+)
+def test_only_the_stopped_worker_is_offline(target, up_s, down_s, within_s):
+    found = watched(target, up_s, down_s)
+    stopped, *healthy = found.facts["workers"]
+    assert {state["workers"][name] for state in found.worker_states for name in healthy} == {"online"}
+    verdict = workers(found)
+    assert verdict.valid == "yes", verdict.summary
+    assert 10 <= verdict.evidence["slowest_offline_s"] <= within_s
+    late = [one for one in found.worker_states if STOP_S + within_s < one["time_ns"] / 1e9 < END_S]
+    assert {state["workers"][stopped] for state in late} == {"offline"}
+
+
+@pytest.mark.parametrize(
+    ("broken", "up_s", "kind"),
+    [
+        (Registry, 3, "offline-after-election"),
+        (Forgiving, 3, "slow-to-notice"),
+        (Forgiving, 18, "online-while-stopped"),
+    ],
+)
+def test_a_broken_registry_is_found(monkeypatch, broken, up_s, kind):
+    monkeypatch.setattr(node, "ReplicatedRegistry", broken)
+    assert {anomaly.kind for anomaly in workers(watched("leader", up_s, 1)).anomalies} == {kind}
+
+
+def test_what_excuses_an_offline_worker_and_what_does_not():
+    states = [
+        {
+            "time_ns": at * 10**9,
+            "node": "a" if at < 40 else "b",
+            "workers": {"w": "offline" if at == 40 else "online"},
+        }
+        for at in range(50)
+    ]
+
+    def under(nemesis, from_s, until_s):
+        faults = fault(1, nemesis, ["a"], from_s * 1000, until_s * 1000)
+        return history(ops(faults=faults), facts={"workers": ["w"]}, worker_states=states)
+
+    killed = under("kill", 20, 41)
+    assert workers(under("partition", 20, 41)).valid == "yes"
+    assert workers(replace(killed, lag=[(39 * 10**9, 15 * 10**9)])).valid == "yes"
+    earlier = workers(replace(killed, events={"a": [[{"event": "boot"}]]}))
+    assert (earlier.valid, len(earlier.warnings)) == ("yes", 1)
+    for found in (
+        under("partition", 39, 41),
+        under("partition", 1, 15),
+        replace(killed, lag=[(39 * 10**9, 10**9)]),
+        replace(killed, events={"a": [[{"event": "boot", "shares_silence": True}]]}),
+    ):
+        assert workers(found).valid == "no"
+
+
+def test_saved_knobs_keep_their_registry():
+    assert not knobs.from_json({"max_batch": 64}).shares_silence
+    assert knobs.from_json(knobs.Knobs().to_json()).shares_silence
