@@ -120,7 +120,7 @@ def from_json(said: Any) -> Knobs:
             raise KnobError(f"knob {name} is {said[name]!r}; expected a value such as {_DEFAULTS[name]!r}")
         if not _is_possible(name, value):
             raise KnobError(f"knob {name} is {said[name]!r}, which is out of range")
-    made: Any = {"shares_silence": False} | values
+    made: Any = {"shares_silence": False} | values if values else {}
     return Knobs(**made)
 
 
