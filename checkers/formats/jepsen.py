@@ -436,7 +436,7 @@ def _lines(text: str, path: Path) -> Iterator[tuple[int, Any]]:
             try:
                 record = parse(line)
             except ValueError as error:
-                if number == 1 and type(parse_file(text, path)) is dict:
+                if number == 1 and not line.rstrip().endswith("}") and type(parse_file(text, path)) is dict:
                     one = "one JSON object; expected an array of operations, or an operation a line"
                     raise HistoryError(f"{path}: {one}") from None
                 raise HistoryError(f"{path}:{number}: not a line of JSON ({error})") from None

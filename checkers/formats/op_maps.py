@@ -56,6 +56,8 @@ class OpMap(NamedTuple):
             if type(number) is int and not -(1 << 63) <= number < 1 << 62:
                 raise ValueError(f"{field} {shown(number)} is too large a number")
         process, f, node = record.get("process"), _name(record, "f"), record.get("node")
+        if type(process) is float and process.is_integer() and abs(process) < 1 << 53:
+            process = int(process)
         if type(process) not in (int, str, type(None)):
             raise ValueError(f"process {shown(process)}; expected a number or a name")
         if f is None and "f" in record:

@@ -28,6 +28,7 @@ WRITER_WITHIN_S = 5.0
 _PIECE_BYTES = 1 << 20
 _GZIP = b"\x1f\x8b"
 _BEFORE_ANYTHING = re.compile(r"(?:\s++|,|;[^\n]*+)*+")
+_TOP = re.compile(r"(?:(?:# |//|```)[^\n]*+\n)++")
 _EDN = re.compile(r"[{\[(]|#[A-Za-z_:{]")
 _JSON_OBJECT = re.compile(r'\s*(?:\[\s*)?\{\s*"(?:[^"\\]|\\.)*+"\s*:')
 
@@ -75,7 +76,7 @@ def read_history(path: Path | str, format: str | None = None, order: Order | Non
     try:
         if path.is_dir():
             return _read_folder(path, format, order)
-        text = _text(path)
+        text = _unwrapped(_text(path))
         return _format_of(text, path, format).read(text, path, order)
     except OSError as error:
         raise HistoryError(f"{path}: {error.strerror or error}") from None
@@ -173,6 +174,15 @@ def _decoded(raw: bytes, path: Path) -> str:
     if text.isspace():
         raise HistoryError(f"{path}: nothing but white space")
     return text if "\n" in text else text.replace("\r", "\n")
+
+
+def _unwrapped(text: str) -> str:
+    """Remove comments at the top and a Markdown fence. The other lines keep their numbers."""
+    top = _TOP.match(text)
+    if top is None:
+        return text
+    rest = text[top.end() :]
+    return "\n" * top[0].count("\n") + (rest.rstrip().removesuffix("```") if "```" in top[0] else rest)
 
 
 def _format_of(text: str, path: Path, format: str | None) -> Format:

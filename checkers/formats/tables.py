@@ -20,11 +20,12 @@ from crosswind.checkers.history import History, HistoryError
 
 # The header is among so many first lines and characters.
 HEADER_LINES, _HEADER_CHARACTERS = 50, 1 << 16
-_NEEDED = ({"type", "f"}, {"type", "value"}, {"call", "return"})
+_NEEDED = ({"type", "f"}, {"type", "value"}, {"call", "return"}, {"process", "f"})
 _WORDS = {"": None, "nil": None, "null": None, "none": None, "true": True, "false": False}
 _WHOLE = re.compile(r"(-?(?:0|[1-9][0-9]{0,99}))(?:\.0{1,2})?")
 _DECIMAL = re.compile(r"-?(?:0|[1-9][0-9]{0,17})\.[0-9]+")
 _ROUNDED = re.compile(r"-?[0-9](?:[.,][0-9]+)?E\+[0-9]{2}")
+_FAILED = re.compile(r"#(?:N/A|NAME\?|(?:DIV/0|NULL|NUM|REF|VALUE)!)")
 _GROUPED = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
 
 
@@ -45,6 +46,8 @@ def read_table(text: str, path: Path, order: Order | None = None) -> History:
         raise HistoryError(
             f"{path}: no header in the first {HEADER_LINES} lines; expected process,type,f,value"
         )
+    if "type" not in header.fields and not {"call", "return"} <= {*header.fields}:
+        raise HistoryError(f"{path}:{header.line}: expected a column type, or the columns start and end")
     named = [field for field in header.fields if field]
     if len({*map(str.lower, named)}) < len(named):
         raise HistoryError(f"{path}:{header.line}: two columns have the same name; remove or rename one")
@@ -116,6 +119,8 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
                 record[field] = _text(cell) if field in texts else value_of(cell, commas)
             except ValueError as error:
                 raise HistoryError(f"{path}:{line}: {field} {clipped(cell)} {error}") from None
+        if "call" not in columns and record.get("output") is not None:
+            record.setdefault("value", record["output"])
         if record.get("f"):
             record["f"] = uncapitalized(record["f"])
         yield line, record
@@ -141,8 +146,12 @@ def _value(cell: str, decimal_commas: bool) -> Any:
         return int(whole[1])
     if _DECIMAL.fullmatch(number):
         return float(number)
+    if _FAILED.fullmatch(cell):
+        raise ValueError("is a spreadsheet's error; put the recorded value back")
     if _ROUNDED.fullmatch(cell):
-        raise ValueError("was rounded by a spreadsheet; import that column as text, and save it again")
+        raise ValueError(
+            "may have been rounded by a spreadsheet; import that column as text, and save it again"
+        )
     if not cell.startswith(("[", "{", "#{")):
         return _WORDS.get(cell.lower(), cell)
     with suppress(ValueError):

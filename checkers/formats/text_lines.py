@@ -20,6 +20,7 @@ from crosswind.checkers.history import History, HistoryError
 
 _HEAD = "INFO  jepsen.util - "
 _IN_LOG = re.compile(r"jepsen\.util(?: -|:)\s+([0-9]+|:\w+)\s+:(\w*)(.*)")
+_COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 _BEGINNING = r"(?:[0-9]+|:[\w-]+)\s+:(?:invoke|info|ok|fail)\s"
 # Lines that somebody has pasted may have numbers.
 _NUMBER = rf"\s*(?:[0-9]+\s+(?={_BEGINNING}))?"
@@ -39,7 +40,7 @@ def is_history_txt(text: str) -> bool:
 def read_log(text: str, path: Path, order: Order | None = None) -> History:
     """Read the operations of a log; facts["skipped_lines"] counts the other lines. Raises HistoryError with
     path:line, also where no line is an operation's."""
-    lines = _Lines(text, path, _IN_LOG)
+    lines = _Lines(_COLOUR.sub("", text), path, _IN_LOG)
     history = history_of(lines.records(), lambda at: f"{path}:{at}", nil_reads=None, order=order)
     if not history.ops:
         raise HistoryError(f"{path}: not a single operation of a client among its {lines.skipped} lines")

@@ -38,7 +38,9 @@ def _parsed(text: str) -> Time:
     if number := _NUMBER.fullmatch(text):
         return float(text) if any(number.groups()) else int(text)
     try:
-        when = datetime.fromisoformat(f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text)
+        when = datetime.fromisoformat(
+            f"1970-01-01T{text}" if _TIME_OF_DAY.match(text) else text.replace("/", "-")
+        )
     except ValueError:
         return math.nan
     passed = (when if when.tzinfo else when.replace(tzinfo=UTC)) - datetime(1970, 1, 1, tzinfo=UTC)

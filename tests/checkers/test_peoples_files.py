@@ -94,6 +94,9 @@ def test_every_way_to_save_a_history_gives_the_same_operations(read):
     table = as_csv(records)
     for saved in (
         table.upper(),
+        table.replace("value", "result"),
+        f"```csv\n{table}```\n",
+        "// exported\n" + as_json(records).replace(": 3,", ": 3.0,"),
         table.replace(",", " , ").replace("41", "41.0"),
         table.replace("\r\n", "\r").encode("utf-8-sig"),
         table.replace("\r\n", ",,\n,,,\n"),
@@ -163,6 +166,9 @@ def test_events_are_paired_by_their_ids(read):
     [
         ("type,f,value\ninvoke,cas,[1,2]", ":2: more cells"),
         ('type,f,value\n\ninvoke,write,"1\nok,write,1', ":3: not a row"),
+        ("process,f,value\n1,read,2", "a column type"),
+        ("type,f,value\ninvoke,write,#REF!", "a spreadsheet's error"),
+        ('{"value": NaN}\n{}', ":1: not a line of JSON"),
         ("type,f,value,Value\n", "same name"),
         ("type,f,time\ninvoke,read,1.7E+18", "rounded"),
         ("type;f;time\ninvoke;read;900\nok;read;1.000", "decimals or thousands"),
