@@ -79,8 +79,12 @@ def _run_options(model: str | None, options: argparse.Namespace) -> dict[str, An
 
 
 def _print_json(judged: Run, seconds: float, *, certificate: bool) -> None:
-    whole = {"path": str(judged.path), "valid": worst(judged.verdicts).value, "seconds": round(seconds, 6)}
-    verdicts = [files.verdict_json(verdict, certificate=certificate) for verdict in judged.verdicts]
+    whole = {
+        "path": str(judged.path),
+        "valid": worst(judged.verdicts or ()).value,
+        "seconds": round(seconds, 6),
+    }
+    verdicts = [files.verdict_json(verdict, certificate=certificate) for verdict in judged.verdicts or ()]
     print(json.dumps(whole | {"verdicts": verdicts}, default=str))
 
 
@@ -89,8 +93,8 @@ def _print_text(judged: Run, options: argparse.Namespace) -> None:
 
     if len(options.files) > 1:
         print(judged.path)
-    print(verdict_lines(judged.verdicts))
-    for verdict in judged.verdicts:
+    print(verdict_lines(judged.verdicts or ()))
+    for verdict in judged.verdicts or ():
         lines = [f"  warning: {warning}" for warning in verdict.warnings]
         if options.explain and verdict.anomalies:
             names_ops = any(anomaly.ops for anomaly in verdict.anomalies)
