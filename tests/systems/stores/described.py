@@ -1,0 +1,246 @@
+"""Small stores as users describe theirs. Each correct one is followed by its broken twins:
+
+pytest --system=tests/systems/stores/described.py:Quorum --workload=register --nemesis=partition       # passes
+pytest --system=tests/systems/stores/described.py:GoesOnAlone --workload=register --nemesis=partition  # fails
+"""
+
+import contextlib
+import json
+import socket
+import sys
+import zlib
+from pathlib import Path
+
+from crosswind.system.interface import Fail
+
+SERVER = Path(__file__).with_name("server.py")
+
+
+def pair(address):
+    return address.host, address.port
+
+
+def unix_name(node):
+    return f"\0store-{node.listen['store']}"
+
+
+def ask(node, request, timeout_s=5):
+    with contextlib.closing(Connection(node.listen["store"], timeout_s)) as connection:
+        return connection.ask(request)
+
+
+class Connection:
+    def __init__(self, address, timeout_s):
+        self.socket = socket.create_connection(pair(address), timeout_s)
+        self.answers = self.socket.makefile("rb")
+
+    def ask(self, *request):
+        self.socket.sendall(json.dumps(request).encode() + b"\n")
+        if answer := self.answers.readline():
+            return json.loads(answer)
+        raise ConnectionError("the node closed the connection")
+
+    def close(self):
+        self.answers.close()
+        self.socket.close()
+
+
+class Hopeless:
+    """A store that never catches up, so that waiting long for it only slows the test."""
+
+    catch_up_s = 1.0
+
+
+class Quorum:
+    """Three replicas, of which each operation needs two."""
+
+    ports = {"store": 7200}
+    writes = reads = 2
+    bug = None
+    syncs = udp = False
+    forks = 0
+
+    def data_address(self, node):
+        """Return where other nodes send data. Heartbeats always use the links."""
+        return pair(node.address["store"])
+
+    def start(self, node, nodes):
+        others = [other for other in nodes if other.name != node.name]
+        settings = {
+            name: getattr(self, name) for name in ("writes", "reads", "bug", "syncs", "udp", "forks")
+        } | {
+            "name": node.name,
+            "listen": pair(node.listen["store"]),
+            "unix": unix_name(node),
+            "links": {other.name: pair(other.address["store"]) for other in others},
+            "data": [self.data_address(other) for other in others],
+        }
+        return [sys.executable, "-IS", SERVER, json.dumps(settings)]
+
+    class Client(Connection):
+        def __init__(self, node, nodes):
+            super().__init__(node.address["store"], timeout_s=1.2)
+
+        def read(self, key):
+            return self.ask("read", zlib.crc32(key.encode()))
+
+        def write(self, key, value):
+            self.ask("write", zlib.crc32(key.encode()), value)
+
+        def add(self, element):
+            # A negative key begins with the byte 0xff: if a bit flips there, it is no element's key.
+            self.ask("write", -element, 0)
+
+        def members(self):
+            return [-key for key in self.ask("keys")]
+
+        def enqueue(self, element):
+            self.ask("enqueue", element)
+
+        def dequeue(self):
+            return self.ask("dequeue")
+
+
+class GoesOnAlone(Quorum):
+    bug = "goes-on-alone"
+
+
+class StuckAfterRestart(Hopeless, Quorum):
+    bug = "stuck-after-restart"
+
+
+class DialsListenAddress(GoesOnAlone):
+    def data_address(self, node):
+        return pair(node.listen["store"])
+
+
+class DialsUnixSocket(GoesOnAlone):
+    def data_address(self, node):
+        return "unix", unix_name(node)
+
+
+class SendsUdp(GoesOnAlone):
+    udp = True
+
+    def data_address(self, node):
+        return "udp", *pair(node.listen["store"])
+
+
+class IdleUdp(Quorum):
+    udp = True
+    harmless = ("udp:7200",)
+
+
+class IdleUdpGoesOnAlone(GoesOnAlone):
+    udp = True
+
+
+class Daemon(Quorum):
+    """Each server has forked twice, and so has lost its parent."""
+
+    forks = 2
+
+
+class DaemonGoesOnAlone(Daemon):
+    bug = "goes-on-alone"
+
+
+class DaemonWithoutLog(Hopeless, Daemon):
+    bug = "no-log"
+
+
+class DaemonByWallClock(Daemon):
+    bug = "wall-clock"
+
+
+class Led(Quorum):
+    """The first node that hears another one leads."""
+
+    failover_s = 0.6
+
+    def leads(self, node):
+        return ask(node, "leads")
+
+
+class LedGoesOnAlone(Led):
+    bug = "goes-on-alone"
+
+
+class LedWithoutLog(Hopeless, Led):
+    bug = "no-log"
+
+
+class Shards(Quorum):
+    """An element is only at the node that took it, and a read asks all three."""
+
+    writes, reads = 1, 3
+    syncs = True
+
+    def members(self, node):
+        return ask(node, "members")
+
+    def remove(self, node, other):
+        with contextlib.suppress(ConnectionError):  # it has left already
+            ask(node, "leave")
+
+    def add(self, node, other):
+        """Do nothing: a node joins by answering."""
+
+
+class TruncatesAtExit(Hopeless, Shards):
+    bug = "truncates-at-exit"
+
+
+class IgnoresDiskErrors(Hopeless, Shards):
+    bug = "ignores-disk-errors"
+
+
+class NoChecksum(Shards):
+    bug = "no-checksum"
+
+
+class NoHandover(Hopeless, Shards):
+    bug = "no-handover"
+
+
+class Gossip(Quorum):
+    """Each node answers alone, and copies the elements of the others."""
+
+    writes = reads = 1
+
+
+class NeverReconnects(Hopeless, Gossip):
+    bug = "never-reconnects"
+
+
+class Setsid(Quorum):
+    """One node, whose server is a child with a session of its own."""
+
+    writes = reads = forks = 1
+    syncs = True
+
+
+class SetsidWithoutSync(Hopeless, Setsid):
+    syncs = False
+
+
+class SetsidTimeoutMeansFailed(Setsid):
+    class Client(Quorum.Client):
+        def add(self, element):
+            try:
+                super().add(element)
+            except TimeoutError:
+                raise Fail("timed out") from None
+
+
+class Queue(Quorum):
+    """One node, which delivers an element again if its consumer disconnects."""
+
+    delivery = "at-least-once"
+
+    def settled(self, nodes):
+        return ask(nodes[0], "settled")
+
+
+class NoRedelivery(Hopeless, Queue):
+    bug = "no-redelivery"
