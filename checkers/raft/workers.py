@@ -14,7 +14,7 @@ from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, Met, judge, lag_within, only_too_slow
 from crosswind.checkers.raft.answers import answers, worker_states
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
-from crosswind.checkers.words import NS_PER_S, seconds
+from crosswind.checkers.words import NS_PER_S, count, seconds
 
 NAME = "workers"
 BOUND_NS = 20 * NS_PER_S
@@ -58,12 +58,15 @@ def workers(history: History) -> Verdict:
             judge_.judge_end(worker)
     excuses = still_harmed(history)
     unknown = [*excuses, *judge_.unknown]
+    noticed = judge_.stops - judge_.unnoticed
     stops = (
-        f"{judge_.stops} stopped workers were marked offline within {seconds(judge_.slowest_offline_ns)} and"
+        f"{noticed} stopped workers were marked offline within {seconds(judge_.slowest_offline_ns)} and"
         f" online again within {seconds(judge_.slowest_online_ns)}; "
-        if judge_.stops
+        if noticed
         else ""
     )
+    if judge_.unnoticed:
+        stops += f"{count(judge_.unnoticed, 'stop')} ended before a leader had to notice; "
     return conclude(
         NAME,
         f"{stops}all {len(names)} workers were online at the end",
@@ -87,7 +90,7 @@ class _Judge:
         self._states = history.worker_states
         self.anomalies: list[Anomaly] = []
         self.unknown: list[str] = []
-        self.stops = self.slowest_offline_ns = self.slowest_online_ns = 0
+        self.stops = self.unnoticed = self.slowest_offline_ns = self.slowest_online_ns = 0
         elected: dict[int, int] = {}
         for seen in answers(history):
             if seen["role"] == "leader":
@@ -130,6 +133,7 @@ class _Judge:
         not have committed that; so the next two answers may still show it online."""
         seen = [*self._seen(worker, since_ns, until_ns)]
         later = [*dropwhile(lambda answer: answer[1], seen)]
+        self.unnoticed += not later
         back = [at for at, (_, is_online) in enumerate(later) if is_online]
         # A heartbeat may still be on its way when the worker stops.
         back = [

@@ -311,7 +311,9 @@ def test_a_worker_that_never_comes_back_is_found() -> None:
 
 
 def test_a_stop_shorter_than_the_bound_need_not_be_noticed() -> None:
-    assert workers(watched([], fault(1, "workers", ["w1"], 10 * S, 20 * S))).valid is Validity.YES
+    verdict = workers(watched([], fault(1, "workers", ["w1"], 10 * S, 20 * S)))
+    assert verdict.valid is Validity.YES
+    assert verdict.summary.startswith("1 stop ended before a leader had to notice")
 
 
 def test_a_worker_missing_only_lately_is_unknown() -> None:
