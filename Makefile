@@ -101,7 +101,7 @@ sim-ping: ## measure the round trip between two clouds, and within one
 	@$(COMPOSE) ping
 
 clean-docker: setup ## remove the containers, networks and volumes that killed runs of yours have left behind
-	@$(BIN)/python -m crosswind.clusters.leftovers
+	@$(BIN)/python -m crosswind.clusters.container.leftovers
 
 clean: ## remove what was built and every kept run
 	rm -rf dist build reports/runs .mypy_cache .ruff_cache .pytest_cache

@@ -22,9 +22,9 @@ sys.path.insert(0, str(ROOT))
 from benchmarks import baseline_page  # noqa: E402
 from benchmarks.baseline_page import Conditions, Kill, Measured, Method, Setting  # noqa: E402
 from benchmarks.histogram import Histogram, quantile  # noqa: E402
-from crosswind.clusters.docker import DockerCluster  # noqa: E402
 from crosswind.clusters.errors import ClusterError  # noqa: E402
-from crosswind.clusters.local import LocalCluster  # noqa: E402
+from crosswind.clusters.orchestrator.docker import DockerCluster  # noqa: E402
+from crosswind.clusters.orchestrator.local import LocalCluster  # noqa: E402
 from crosswind.harness.load import Carrier  # noqa: E402
 from crosswind.system.orchestrator.client import Append, Refused, Unresolved  # noqa: E402
 from crosswind.system.orchestrator.control_plane.driver import LINGER_S  # noqa: E402

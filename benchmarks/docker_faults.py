@@ -22,9 +22,9 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
 from crosswind.clusters import compose  # noqa: E402
-from crosswind.clusters.docker import DockerCluster  # noqa: E402
 from crosswind.clusters.errors import ClusterError  # noqa: E402
-from crosswind.clusters.firewall import Firewall  # noqa: E402
+from crosswind.clusters.orchestrator.docker import DockerCluster  # noqa: E402
+from crosswind.clusters.orchestrator.firewall import Firewall  # noqa: E402
 
 REPEATS = int(sys.argv[1]) if sys.argv[1:] and sys.argv[1].isdigit() else 20
 PARTITION_MS = 50.0  # the median must be below

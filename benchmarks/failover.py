@@ -38,11 +38,11 @@ from benchmarks import baseline_page
 from benchmarks.baseline_page import Conditions
 from benchmarks.failover_probes import CALM_S, CROSS_CLOUD_MS, Inputs, Probes, rounded
 from benchmarks.histogram import quantile
-from crosswind.clusters.clock import VirtualClock
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.local import LocalCluster
-from crosswind.clusters.simulation.knobs import Knobs
-from crosswind.clusters.simulator import SimCluster
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.simulator import SimCluster
 
 PAGE = Path(__file__).resolve().parents[1] / "docs" / "failover-benchmark.md"
 WITHIN = 0.25

@@ -14,9 +14,9 @@ from typing import Any
 
 import grpc
 
-from crosswind.clusters.local import LocalCluster
-from crosswind.clusters.simulation.knobs import Knobs
-from crosswind.clusters.sites import cloud
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.sites import cloud
 from crosswind.system.orchestrator.control_plane.wal import Wal
 from crosswind.system.orchestrator.pb import orchestrator_pb2, orchestrator_pb2_grpc
 from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry

@@ -26,7 +26,7 @@ import grpc
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
-from crosswind.clusters.supervision import Supervision  # noqa: E402
+from crosswind.clusters.machine.supervisor_client import Supervision  # noqa: E402
 from crosswind.system.orchestrator.rpc import CHANNEL_OPTIONS, SERVER_OPTIONS  # noqa: E402
 
 CUTS_S = (0.1, 0.3, 0.6, 0.8, 1.0, 3.0)

@@ -12,12 +12,12 @@ import argparse
 import statistics
 from concurrent.futures import Executor
 
-from crosswind.harness.executors import processes
-from crosswind.harness.kill_score import APART
-from crosswind.harness.saved import Saved
-from crosswind.harness.shrink import Shrunk, shrink
+from crosswind.harness.search.executors import processes
+from crosswind.harness.search.kill_score import APART
+from crosswind.harness.search.saved import Saved
+from crosswind.harness.search.shrink import Shrunk, shrink
+from crosswind.harness.search.sweep import Campaign, sweep
 from crosswind.harness.simulation import tuning
-from crosswind.harness.sweep import Campaign, sweep
 from crosswind.system.orchestrator.mutants import MUTANTS
 
 SEEDS = 200

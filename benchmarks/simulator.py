@@ -15,7 +15,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
-from crosswind.harness.sweep import Campaign, probe_all
+from crosswind.harness.search.sweep import Campaign, probe_all
 
 FAULTS = (("none",), ("partition",), ("kill",), ("partition", "kill"), ("swarm",))
 WORKLOADS = ("append", "register")

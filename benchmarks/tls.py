@@ -15,7 +15,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from crosswind.clusters.local import LocalCluster
+from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.system.orchestrator import certificates
 from crosswind.system.orchestrator.client import Append
 

@@ -1,10 +1,14 @@
 """Where a system runs: as local processes, in containers, or in the simulator.
 
-The list of clusters is in registry.py and not here, because the supervisor and the ticker are in this package
+The list of clusters is in orchestrator/registry.py and not here, because the supervisor and the ticker are in this package
 too, start with every cluster, and must not load gRPC for it.
 """
 
 import os
+
+from crosswind import _moved
+
+_moved.install()
 
 # gRPC's own library writes to stderr whenever a connection breaks. Here, connections are broken on purpose.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")

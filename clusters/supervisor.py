@@ -23,20 +23,20 @@ from pathlib import Path
 from threading import Thread
 from typing import Any
 
-from crosswind.clusters import pipe, scratch
-from crosswind.clusters.addresses import Pair, lease, remove_store_sockets
-from crosswind.clusters.doors import Doors, texts
-from crosswind.clusters.doors import lease as lease_doors
+from crosswind.clusters.container.leftovers import remove_after_kill
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.harmless import Harmless
-from crosswind.clusters.host import check_limits
-from crosswind.clusters.leftovers import remove_after_kill
-from crosswind.clusters.links import CutKind
-from crosswind.clusters.network import Network
-from crosswind.clusters.pipe import Tell
-from crosswind.clusters.processes import Processes
-from crosswind.clusters.ticker import time_this_loop
-from crosswind.clusters.wall_clocks import WallClocks
+from crosswind.clusters.machine import pipe, scratch
+from crosswind.clusters.machine.addresses import Pair, lease, remove_store_sockets
+from crosswind.clusters.machine.host import check_limits
+from crosswind.clusters.machine.pipe import Tell
+from crosswind.clusters.machine.ticker import time_this_loop
+from crosswind.clusters.process.processes import Processes
+from crosswind.clusters.process.wall_clocks import WallClocks
+from crosswind.clusters.proxies.harmless import Harmless
+from crosswind.clusters.proxies.links import CutKind
+from crosswind.clusters.proxies.listeners import Doors, texts
+from crosswind.clusters.proxies.listeners import lease as lease_doors
+from crosswind.clusters.proxies.network import Network
 
 
 class Supervisor:
@@ -149,7 +149,7 @@ class Supervisor:
     async def measure(self, path: str) -> dict[str, Any]:
         """Write into this file how late the host is, and how late messages pass this process (ticker.py)."""
         self._timing = asyncio.create_task(time_this_loop(Path(path), time.monotonic_ns()))
-        command = [sys.executable, "-m", "crosswind.clusters.ticker", path]
+        command = [sys.executable, "-m", "crosswind.clusters.machine.ticker", path]
         return self.processes.spawn("ticker", command, os.environ, Path(path).parent / "ticker")
 
     async def pause(self, names: list[str]) -> dict[str, Any]:

@@ -73,6 +73,7 @@ COPY compose/__init__.py compose/
 COPY compose/node compose/node
 COPY crosswind/__init__.py crosswind/
 COPY system crosswind/system
+COPY crosswind/_moved.py crosswind/
 COPY clusters crosswind/clusters
 CMD ["python", "-m", "compose.node.clients"]
 

@@ -12,7 +12,7 @@ DEFAULT_SOCKET = "unix:///var/run/docker.sock"
 REALTIME_US = 400_000
 # Timeout of quick requests. A deadlocked engine still answers `docker version`, but nothing else.
 ANSWERS_WITHIN_S = 30.0
-# Docker 20.10 can deadlock if several containers leave their networks at once (clusters/leftovers.py).
+# Docker 20.10 can deadlock if several containers leave their networks at once (clusters/container/leftovers.py).
 ONE_BY_ONE = {"COMPOSE_PARALLEL_LIMIT": "1"}
 
 

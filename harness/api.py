@@ -8,10 +8,10 @@ from typing import Any
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
-from crosswind.harness.options import draw_seed
 from crosswind.harness.plan import Plan
+from crosswind.harness.plugin.options import draw_seed
 from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.harness.subject import subject
+from crosswind.harness.system import subject
 from crosswind.reports.text import failure
 from crosswind.system.loading import word_of
 

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 
 class Clock(Protocol):
-    """Made by a cluster's class (`clock()`); see clusters/clock.py.
+    """Made by a cluster's class (`clock()`); see clusters/machine/clock.py.
 
     virtual: whether time jumps from event to event
     """

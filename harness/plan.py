@@ -10,11 +10,11 @@ from typing import Any
 
 from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.registry import CLUSTERS
-from crosswind.clusters.wall_clocks import check as check_clocks
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.clusters.process.wall_clocks import check as check_clocks
 from crosswind.harness.errors import PlanError
-from crosswind.harness.options import CONCURRENCY, FLAGS, NODES, RATE, TIME_LIMIT_S
-from crosswind.harness.subject import LEAST_TIME_S, Subject, subject
+from crosswind.harness.plugin.options import CONCURRENCY, FLAGS, NODES, RATE, TIME_LIMIT_S
+from crosswind.harness.system import LEAST_TIME_S, Subject, subject
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.schedule import Schedule, ScheduleError, lacking, offers, read
 from crosswind.system import ORCHESTRATOR

@@ -13,15 +13,15 @@ from typing import Any
 
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict, worst
-from crosswind.clusters.clock import VirtualClock
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.registry import CLUSTERS
-from crosswind.clusters.scratch import leave, temporary
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.machine.scratch import leave, temporary
+from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness import simulation
 from crosswind.harness.commands import pasteable
 from crosswind.harness.judge import judge
 from crosswind.harness.plan import Plan
-from crosswind.harness.subject import Subject
+from crosswind.harness.system import Subject
 from crosswind.harness.trial import Progress, Trial
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import FILE, to_json, write

@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.raft.inside import Watchdog
-from crosswind.clusters import sites
-from crosswind.clusters.clock import VirtualClock
-from crosswind.clusters.simulation.knobs import Knobs, drawn
-from crosswind.clusters.simulator import SimCluster
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs, drawn
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.trial import Trial
 from crosswind.nemesis import NEMESES

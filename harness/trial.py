@@ -14,7 +14,7 @@ from typing import Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.clock import Clock, now_s
-from crosswind.harness.harm import DONE_WITHIN_S, Harm
+from crosswind.harness.injector import DONE_WITHIN_S, Harm
 from crosswind.harness.load import Load
 from crosswind.harness.plan import Plan
 from crosswind.harness.recorder import Recorder

@@ -14,9 +14,9 @@ import shutil
 from pathlib import Path
 from random import Random, SystemRandom
 
-from crosswind.harness.executors import processes
 from crosswind.harness.run import run_plan
-from crosswind.harness.sweep import Campaign, sweep
+from crosswind.harness.search.executors import processes
+from crosswind.harness.search.sweep import Campaign, sweep
 from crosswind.reports.html import write_report
 from crosswind.system.orchestrator.mutants import MUTANTS
 

@@ -24,8 +24,8 @@ from tempfile import TemporaryDirectory
 
 from crosswind.checkers.history import NEMESIS, Call, Op
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.fault_matrix import WAYS, Least, Led, Most, faults
 from crosswind.harness.judge import judge
-from crosswind.harness.ways import WAYS, Least, Led, Most, faults
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.schedule import FILE as SCHEDULE
 from crosswind.reports.findings import Finding

@@ -5,9 +5,9 @@ from functools import cache
 
 import pytest
 
-from crosswind.clusters.docker import DockerCluster
-from crosswind.clusters.engine import Engine
+from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator.docker import DockerCluster
 from tests.required import lacking
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from crosswind.checkers import CHECKERS
-from crosswind.harness.options import OPTIONS
-from crosswind.harness.subject import subject
+from crosswind.harness.plugin.options import OPTIONS
+from crosswind.harness.system import subject
 from crosswind.nemesis import NEMESES
 from crosswind.system import SYSTEMS
 from crosswind.system.orchestrator.mutants import MUTANTS

@@ -22,7 +22,7 @@ from crosswind.checkers.words import NS_PER_S, count, name_event, seconds
 NAME = "recovery"
 LEADER_BOUND_NS = 15 * NS_PER_S
 FOLLOWER_BOUND_NS = NS_PER_S // 2
-# Of simulated disks (clusters/simulation/disk.py): the usual time of a sync, and the largest slowdown.
+# Of simulated disks (clusters/orchestrator/simulation/disk.py): the usual time of a sync, and the largest slowdown.
 USUAL_SYNC_MS, SLOWEST_SYNC = 1.0, 20
 # The one service that control-plane nodes do not need.
 OBJECT_STORE = "minio"

@@ -17,7 +17,7 @@ from crosswind.clusters.disks import control
 from crosswind.clusters.disks.mounting import remove_dead
 from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.process_tree import (
+from crosswind.clusters.machine.process_tree import (
     ENDED,
     POLL_S,
     SIGNAL_OBEYED_S,
@@ -27,9 +27,9 @@ from crosswind.clusters.process_tree import (
     send,
     stopping,
 )
-from crosswind.clusters.scratch import temporary
-from crosswind.clusters.strays import daemons_on
-from crosswind.clusters.supervision import python_env
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.machine.strays import daemons_on
+from crosswind.clusters.machine.supervisor_client import python_env
 
 UNMOUNTED_WITHIN_S = 10.0
 

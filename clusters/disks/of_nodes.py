@@ -13,7 +13,7 @@ from typing import Any
 
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.host import KILLED, SIGKILL
+from crosswind.clusters.machine.host import KILLED, SIGKILL
 
 Facts = dict[str, Any]
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.

@@ -12,7 +12,7 @@ from benchmarks.baseline_page import Conditions
 from benchmarks.failover import Comparison, first_led_ns, on_simulator, report
 from benchmarks.failover_probes import Inputs
 from benchmarks.histogram import quantile
-from crosswind.clusters.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 
 QUICK = Knobs(sync_samples_ms=(1.0, 2.0), lag_samples_ms=(1.0,), link_samples_ms=(2.0, 3.0))
 CONDITIONS = Conditions("2026-11-22", 2, "Linux", "3.11", 0.5)

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from crosswind.clusters.docker import DockerCluster
+from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.system.orchestrator.client import Append, Refused, Unresolved
 
 T = TypeVar("T")
@@ -121,7 +121,7 @@ class Running:
     @contextmanager
     def forced_fallback(self) -> Iterator[None]:
         """As where the engine's processes are not this host's."""
-        from crosswind.clusters import firewall
+        from crosswind.clusters.orchestrator import firewall
 
         at_hand = firewall._at_hand
         firewall._at_hand = lambda condition: False

@@ -11,7 +11,7 @@ import json
 import sys
 from pathlib import Path
 
-from crosswind.clusters.docker import DockerCluster
+from crosswind.clusters.orchestrator.docker import DockerCluster
 from tests.clusters.docker_lab import DEADLINE_S, commit
 
 

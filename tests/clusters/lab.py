@@ -8,8 +8,8 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager
 
-from crosswind.clusters.addresses import Pair, lease
-from crosswind.clusters.network import Network
+from crosswind.clusters.machine.addresses import Pair, lease
+from crosswind.clusters.proxies.network import Network
 
 A, B, C = "cp-aws-1", "cp-gcp-1", "cp-aws-2"
 ONE_WAY_S = 0.025

@@ -12,8 +12,8 @@ import os
 import sys
 from pathlib import Path
 
-from crosswind.clusters.scratch import temporary
-from crosswind.clusters.supervision import Supervision
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.machine.supervisor_client import Supervision
 
 A, B = "cp-aws-1", "cp-gcp-1"
 STUBBORN = """

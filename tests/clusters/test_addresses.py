@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters import addresses, sites
-from crosswind.clusters.addresses import Lease, lease, listen, plan
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import addresses
+from crosswind.clusters.machine.addresses import Lease, lease, listen, plan
+from crosswind.clusters.orchestrator import sites
 
 NODES = [*sites.control_plane(5), *sites.WORKERS]
 DIALS = sites.dials(sites.control_plane(5), sites.WORKERS)

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.carrier import pack, unpack
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.local import LocalCluster
-from crosswind.clusters.pipe import LINE_BYTES, Pipe
-from crosswind.clusters.remote import RemoteClient, RemoteObserver
-from crosswind.clusters.supervision import last_lines
+from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
+from crosswind.clusters.machine.supervisor_client import last_lines
+from crosswind.clusters.orchestrator.client_runner import pack, unpack
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteObserver
 from crosswind.system.orchestrator import client, object_client
 from crosswind.system.orchestrator.client import Answer, Append, CompareAndSet, Put, Read, Refused, Unresolved
 from crosswind.system.orchestrator.object_client import GetObject, ObjectAnswer, PutObject, ReplaceObject
@@ -41,7 +41,7 @@ class Running:
         self.log = log
         with log.open("wb") as errors:
             process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "crosswind.clusters.carrier"),
+                *(sys.executable, "-m", "crosswind.clusters.orchestrator.client_runner"),
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=errors,

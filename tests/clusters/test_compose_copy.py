@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.compose_copy import check_data, make, members, put_on_disks
+from crosswind.clusters.container.compose_copy import check_data, make, members, put_on_disks
 from crosswind.clusters.errors import ClusterError
 
 Facts = dict[str, Any]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from crosswind.clusters import host
-from crosswind.clusters.supervision import last_lines
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.supervisor_client import last_lines
 
 
 @pytest.mark.parametrize(

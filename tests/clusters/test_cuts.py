@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters.cuts import Cuts, Place, rules
-from crosswind.clusters.side import Side
+from crosswind.clusters.container.sidecar import Side
+from crosswind.clusters.netns.cuts import Cuts, Place, rules
 from tests.clusters.lab import finish
 
 HOST, FRONT, SIX = "172.20.0.1", ("front", False), ("six", True)

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.any_system import SystemCluster
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.scratch import temporary
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.user.local import SystemCluster
 from crosswind.system.example import Store
 from tests.required import lacking
 

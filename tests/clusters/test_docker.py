@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters import node_files
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import node_files
 from crosswind.harness.errors import PlanError
+from crosswind.harness.fault_matrix import faults
 from crosswind.harness.plan import Plan
-from crosswind.harness.ways import faults
 from crosswind.system.orchestrator.client import Refused, Unresolved
 from crosswind.system.orchestrator.object_client import GetObject, PutObject
 from tests.clusters.docker_lab import Link, Running, left_of

@@ -12,8 +12,9 @@ import pytest
 
 from compose import engine, images
 from compose.node import clients, legs
-from crosswind.clusters import compose, sites, slots
-from crosswind.clusters.docker import DockerCluster
+from crosswind.clusters.machine import slots
+from crosswind.clusters.orchestrator import compose, sites
+from crosswind.clusters.orchestrator.docker import DockerCluster
 
 SLOT = 42
 

@@ -15,10 +15,12 @@ from typing import Any
 import pytest
 
 from compose.round_trip import measure
-from crosswind.clusters import compose, leftovers, slots
-from crosswind.clusters.engine import Engine
+from crosswind.clusters.container import leftovers
+from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.firewall import CHAIN
+from crosswind.clusters.machine import slots
+from crosswind.clusters.orchestrator import compose
+from crosswind.clusters.orchestrator.firewall import CHAIN
 from crosswind.system.orchestrator.object_client import GetObject, PutObject
 from tests.clusters.docker_lab import Running, docker, left_of
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters.docker import DockerCluster
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan
 

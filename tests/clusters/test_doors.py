@@ -9,9 +9,9 @@ import sys
 
 import pytest
 
-from crosswind.clusters.doors import Doors, lease
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.harmless import Harmless
+from crosswind.clusters.proxies.harmless import Harmless
+from crosswind.clusters.proxies.listeners import Doors, lease
 from crosswind.nemesis.evidence import not_held, not_slowed
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs sock_diag")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.local import LocalCluster
+from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.system.orchestrator.client import Append
 from tests.control_plane.nodes import create_certificates, wait_for_async
 

@@ -15,9 +15,10 @@ import docker
 import pytest
 import requests
 
-from crosswind.clusters import compose, engine
-from crosswind.clusters.engine import Engine
+from crosswind.clusters.container import engine
+from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import compose
 from tests.pretended import pretend
 
 

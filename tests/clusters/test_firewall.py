@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters import firewall
-from crosswind.clusters.engine import Condition
+from crosswind.clusters.container.engine import Condition
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.firewall import CHAIN, Firewall
+from crosswind.clusters.orchestrator import firewall
+from crosswind.clusters.orchestrator.firewall import CHAIN, Firewall
 from tests.clusters.lab import finish
 from tests.required import lacking
 

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from crosswind.clusters import host
+from crosswind.clusters.machine import host
 
 FINE = {"f_flag": 0, "f_bavail": 10**6, "f_frsize": 4096}
 
@@ -69,7 +69,7 @@ def test_a_link_without_file_descriptors_is_not_the_systems_fault() -> None:
 def test_a_limit_that_is_too_low_is_named_with_the_command_that_raises_it(
     limit: int, least: int, said: str
 ) -> None:
-    code = "from crosswind.clusters.local import LocalCluster; LocalCluster.check()"
+    code = "from crosswind.clusters.orchestrator.local import LocalCluster; LocalCluster.check()"
     ended = subprocess.run(
         [sys.executable, "-c", code],
         capture_output=True,

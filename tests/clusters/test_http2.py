@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from crosswind.clusters.http2 import (
+from crosswind.clusters.proxies.http2 import (
     CLIENT_PREFACE,
     CONTINUATION,
     DATA,

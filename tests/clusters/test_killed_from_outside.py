@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters import containers
-from crosswind.clusters.any_system import SystemCluster
-from crosswind.clusters.containers import Containers
-from crosswind.clusters.engine import Condition
+from crosswind.clusters.container import containers
+from crosswind.clusters.container.containers import Containers
+from crosswind.clusters.container.engine import Condition
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.local import SystemCluster
 from crosswind.system.example import Store
 
 OUTSIDE = "another process killed it, or the kernel did for lack of memory"

@@ -10,7 +10,8 @@ from typing import Any
 import docker
 import pytest
 
-from crosswind.clusters import leftovers, slots
+from crosswind.clusters.container import leftovers
+from crosswind.clusters.machine import slots
 
 
 class Thing:

@@ -11,8 +11,13 @@ import time
 import pytest
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.http2 import CLIENT_PREFACE, DATA, END_HEADERS, HEADERS, SETTINGS, build
-from crosswind.clusters.proxy import KEEPALIVE_LIMIT_S, RETRANSMIT_S, SOCKET_BUFFER_BYTES, next_attempt_s
+from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, DATA, END_HEADERS, HEADERS, SETTINGS, build
+from crosswind.clusters.proxies.proxy import (
+    KEEPALIVE_LIMIT_S,
+    RETRANSMIT_S,
+    SOCKET_BUFFER_BYTES,
+    next_attempt_s,
+)
 from tests.clusters.lab import ONE_WAY_S, A, B, C, exchange, finish, lab, quickest, until
 
 

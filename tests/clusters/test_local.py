@@ -14,11 +14,11 @@ from typing import Any, TypeVar
 
 import pytest
 
-from crosswind.clusters import node_files
-from crosswind.clusters.addresses import listen
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.local import LocalCluster
-from crosswind.clusters.processes import process_state
+from crosswind.clusters.machine.addresses import listen
+from crosswind.clusters.orchestrator import node_files
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.process.processes import process_state
 from tests.required import lacking
 
 T = TypeVar("T")

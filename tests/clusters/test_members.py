@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters.any_system import SystemCluster
+from crosswind.clusters.user.local import SystemCluster
 from crosswind.system.interface import Node
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="a user's own system needs Linux")

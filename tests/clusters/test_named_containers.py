@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from crosswind.clusters.engine import Engine
+from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.container.sidecar import image
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.side import image
-from crosswind.harness.fault import carry_out
-from crosswind.harness.fault_cli import Asked
+from crosswind.harness.cli.fault import Asked
+from crosswind.harness.cli.fault_process import carry_out
 from tests.clusters.docker_lab import docker
 
 pytestmark = pytest.mark.docker(images=False)

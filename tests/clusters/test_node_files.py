@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from crosswind.clusters.node_files import save_node
+from crosswind.clusters.orchestrator.node_files import save_node
 
 
 def test_logs_are_saved_and_nothing_else(tmp_path: Path) -> None:

@@ -14,10 +14,10 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.addresses import store_ports
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.local import LocalCluster
-from crosswind.clusters.registry import CLUSTERS
+from crosswind.clusters.machine.addresses import store_ports
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.system.orchestrator.client import Refused, Unresolved

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.pipe import LINE_BYTES, Pipe
+from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
 from tests.clusters.lab import finish
 
 ANSWERER = """
 import asyncio, os, sys
 from pathlib import Path
-from crosswind.clusters import pipe
+from crosswind.clusters.machine import pipe
 from crosswind.clusters.errors import ClusterError
 
 class Verbs:

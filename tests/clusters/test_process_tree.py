@@ -10,14 +10,14 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from crosswind.clusters import wall_clocks
 from crosswind.clusters.disks.disk import Disk
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.named_processes import NamedProcesses
-from crosswind.clusters.process_tree import ENDED, process_state, table
-from crosswind.clusters.processes import Processes
-from crosswind.clusters.supervision import Supervision
-from crosswind.clusters.vdso import WallClock
+from crosswind.clusters.machine.process_tree import ENDED, process_state, table
+from crosswind.clusters.machine.supervisor_client import Supervision
+from crosswind.clusters.process import wall_clocks
+from crosswind.clusters.process.named_processes import NamedProcesses
+from crosswind.clusters.process.processes import Processes
+from crosswind.clusters.process.vdso import WallClock
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has subreapers")
 

@@ -8,16 +8,16 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters import compose
-from crosswind.clusters.docker import DockerCluster
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import compose
+from crosswind.clusters.orchestrator.docker import DockerCluster
 
 SLOW = {"aiohttp", "boto3", "docker", "matplotlib", "numba", "numpy", "requests"}
 
 
 @pytest.mark.slow
 def test_importing_the_clusters_imports_no_slow_package() -> None:
-    code = "import sys; import crosswind.clusters.registry; print(*sys.modules)"
+    code = "import sys; import crosswind.clusters.orchestrator.registry; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
     assert SLOW & set(loaded.split()) == set()
 

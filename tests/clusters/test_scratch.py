@@ -14,14 +14,14 @@ from pathlib import Path
 import pytest
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.scratch import clear, temporary
-from crosswind.clusters.strays import MARK
-from crosswind.clusters.supervision import python_env
+from crosswind.clusters.machine.scratch import clear, temporary
+from crosswind.clusters.machine.strays import MARK
+from crosswind.clusters.machine.supervisor_client import python_env
 
 HOLDER = """
 import signal
 from pathlib import Path
-from crosswind.clusters.scratch import temporary
+from crosswind.clusters.machine.scratch import temporary
 signal.signal(signal.SIGHUP, signal.SIG_DFL)  # `nohup` had it ignored
 made = temporary()
 Path(made.name, "file").touch()
@@ -85,8 +85,8 @@ def test_the_next_start_removes_what_a_killed_process_left(tmp_path: Path) -> No
 
 INTERRUPTED = """
 import asyncio, os, signal, sys
-from crosswind.clusters.clock import HostClock
-from crosswind.clusters.scratch import temporary
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.machine.scratch import temporary
 
 async def run():
     try:

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters import shaping
-from crosswind.clusters.addresses import Pair
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.shaping import Shaping
+from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.orchestrator import shaping
+from crosswind.clusters.orchestrator.shaping import Shaping
 from tests.clusters.lab import finish, until
 
 A, B, C = "cp-aws-1", "cp-gcp-1", "cp-azure-1"

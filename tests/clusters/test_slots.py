@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters import slots
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import slots
 
 HOLDER = """
 import pathlib, sys
-from crosswind.clusters import slots
+from crosswind.clusters.machine import slots
 slots.LOCKS = pathlib.Path(sys.argv[1])
 slot = slots.lease([])
 print(slot.number, flush=True)

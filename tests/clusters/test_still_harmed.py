@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from crosswind.checkers.verdict import Validity
-from crosswind.clusters.clock import VirtualClock
-from crosswind.clusters.simulation.network import Network
-from crosswind.clusters.simulator import SimCluster
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.orchestrator.simulation.network import Network
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
 from crosswind.harness.run import run_plan
+from crosswind.harness.search.probe import probe
 
 A, B = "cp-aws-1", "cp-gcp-1"
 LINK = [(A, B)]

@@ -18,10 +18,10 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.addresses import Address, listen
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import process_state
-from crosswind.clusters.supervision import Supervision, python_env
+from crosswind.clusters.machine.addresses import Address, listen
+from crosswind.clusters.machine.supervisor_client import Supervision, python_env
+from crosswind.clusters.process.processes import process_state
 from tests.clusters.lab import finish
 from tests.clusters.orphans import STUBBORN, A
 
@@ -248,7 +248,7 @@ def test_the_ticker_writes_down_how_late_this_host_is(tmp_path: Path) -> None:
     lag = tmp_path / "lag.jsonl"
     began_ns = time.monotonic_ns()
     ticker = subprocess.Popen(
-        [sys.executable, "-m", "crosswind.clusters.ticker", str(lag)], env=python_env(os.environ)
+        [sys.executable, "-m", "crosswind.clusters.machine.ticker", str(lag)], env=python_env(os.environ)
     )
     try:
         wait_until(lag.exists)

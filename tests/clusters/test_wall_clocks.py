@@ -21,10 +21,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from crosswind.clusters import vdso
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import Processes, process_state
-from crosswind.clusters.wall_clocks import WallClocks, check
+from crosswind.clusters.process import vdso
+from crosswind.clusters.process.processes import Processes, process_state
+from crosswind.clusters.process.wall_clocks import WallClocks, check
 
 pytestmark = pytest.mark.skipif(
     sys.platform != "linux" or platform.machine() != "x86_64", reason="needs Linux on an x86-64 processor"

@@ -129,7 +129,7 @@ def test_an_engine_that_gives_no_answer_is_not_waited_for_without_end(
 
 
 def test_containers_go_down_one_after_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two at once can lock the engine up (clusters/leftovers.py)."""
+    """Two at once can lock the engine up (clusters/container/leftovers.py)."""
     said = tmp_path / "said"
     script = f'case "$*" in *" down "*) echo "$COMPOSE_PARALLEL_LIMIT" >{said} ;; esac'
     pretend(tmp_path, "docker", script)

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.processes import process_state
+from crosswind.clusters.process.processes import process_state
 from crosswind.harness.cli import main
-from crosswind.harness.fault import carry_out
-from crosswind.harness.fault_cli import Asked
+from crosswind.harness.cli.fault import Asked
+from crosswind.harness.cli.fault_process import carry_out
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="faults of processes need Linux")
 

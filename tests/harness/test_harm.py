@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from crosswind.checkers.history import History
-from crosswind.harness.harm import Harm
+from crosswind.harness.injector import Harm
 from crosswind.harness.recorder import Recorder
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Evidence, Step

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
-from crosswind.harness.live import CLEAR, Board, Publisher, abreast, describe
 from crosswind.harness.plan import Plan
+from crosswind.harness.plugin.live import CLEAR, Board, Publisher, abreast, describe
 from crosswind.harness.recorder import Recorder
 from crosswind.harness.trial import Progress
 
@@ -67,8 +67,8 @@ def until(condition: Callable[[], bool]) -> None:
 
 @pytest.fixture
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crosswind.harness.live.TERMINAL_INTERVAL_S", 0.01)
-    monkeypatch.setattr("crosswind.harness.live.PLAIN_INTERVAL_S", 0.01)
+    monkeypatch.setattr("crosswind.harness.plugin.live.TERMINAL_INTERVAL_S", 0.01)
+    monkeypatch.setattr("crosswind.harness.plugin.live.PLAIN_INTERVAL_S", 0.01)
 
 
 @pytest.mark.usefixtures("quickly")

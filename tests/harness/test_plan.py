@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.registry import CLUSTERS
+from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan
 

@@ -13,8 +13,8 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError
-from crosswind.harness import session
 from crosswind.harness.plan import Plan
+from crosswind.harness.plugin import session
 from crosswind.harness.run import Result
 from crosswind.reports.record import RecordError
 

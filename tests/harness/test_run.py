@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from crosswind.checkers.verdict import Validity, Verdict
-from crosswind.clusters.clock import HostClock
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.registry import CLUSTERS
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness.cli import main
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from crosswind.harness.errors import PlanError
-from crosswind.harness.harm import Harm
+from crosswind.harness.injector import Harm
 from crosswind.harness.plan import Plan
 from crosswind.harness.recorder import Recorder
 from crosswind.harness.run import run_plan

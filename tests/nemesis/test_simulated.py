@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.clock import VirtualClock
-from crosswind.clusters.simulator import SimCluster
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Setting, Step

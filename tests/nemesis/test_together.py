@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from crosswind.clusters.clock import VirtualClock
+from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.nemesis import NEMESES, targets
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Step

@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.clusters import sites
-from crosswind.clusters.simulation.draws import Draws, bits, key
-from crosswind.clusters.simulator import SimCluster
-from crosswind.harness import saved
+from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator.simulation.draws import Draws, bits, key
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
-from crosswind.harness.replay import PartedError, replay
 from crosswind.harness.run import run_plan
+from crosswind.harness.search import saved
+from crosswind.harness.search.probe import probe
+from crosswind.harness.search.replay import PartedError, replay
 from crosswind.nemesis.schedule import draw
 
 ROOT = Path(__file__).parents[2]

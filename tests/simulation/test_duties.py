@@ -1,4 +1,4 @@
-"""What a simulated node must do by itself (clusters/simulation/duties.py), shown by planted bugs."""
+"""What a simulated node must do by itself (clusters/orchestrator/simulation/duties.py), shown by planted bugs."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
+from crosswind.harness.search.probe import probe
 from crosswind.system.orchestrator.control_plane import state_machine
 from crosswind.system.orchestrator.control_plane.replica import Replica
 from crosswind.system.orchestrator.control_plane.requests import Requests

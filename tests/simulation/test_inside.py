@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from crosswind.checkers.raft.inside import Watchdog
-from crosswind.clusters.simulation.checks import Checks
-from crosswind.clusters.simulation.knobs import Knobs
-from crosswind.clusters.simulation.node import SimNode
-from crosswind.clusters.simulation.probes import Probes
+from crosswind.clusters.orchestrator.simulation.checks import Checks
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.simulation.node import SimNode
+from crosswind.clusters.orchestrator.simulation.probes import Probes
 from crosswind.harness import simulation
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
+from crosswind.harness.search.probe import probe
 from crosswind.system.orchestrator.client import Client
 from crosswind.system.orchestrator.control_plane.replica import Replica
 from crosswind.system.orchestrator.raft.messages import AppendEntries, AppendEntriesReply, RequestVote
@@ -238,7 +238,7 @@ def test_a_run_in_which_time_stands_still_comes_to_an_end(monkeypatch: pytest.Mo
         self.election_due_ns = now_ns - next(times)
 
     monkeypatch.setattr(RaftNode, "start_pre_vote", again_at_once)
-    monkeypatch.setattr("crosswind.clusters.simulation.loop.MOST_EVENTS", 5_000)
+    monkeypatch.setattr("crosswind.clusters.machine.loop.MOST_EVENTS", 5_000)
     (finding,) = probe(Plan("append", ("none",), 1, "simulator")).findings
     assert (finding.by, finding.kind) == ("progress", "no-end")
     assert "stuck in a loop" in finding.message

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from crosswind.harness.cli import main
-from crosswind.harness.executors import processes
-from crosswind.harness.kill_score import Score, Search, summary
-from crosswind.harness.sweep import Campaign, sweep
+from crosswind.harness.search.executors import processes
+from crosswind.harness.search.kill_score import Score, Search, summary
+from crosswind.harness.search.sweep import Campaign, sweep
 from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, Place, planted, resolve
 from crosswind.system.orchestrator.mutants.mutant import replaced
 
@@ -114,7 +114,9 @@ def test_real_nodes_need_no_simulator() -> None:
     """The places of their bugs are outside the simulator."""
     for mutant in MUTANTS.values():
         if not mutant.only_simulated:
-            assert not mutant.place.owner.startswith("crosswind.clusters.simulation"), mutant.name
+            assert not mutant.place.owner.startswith("crosswind.clusters.orchestrator.simulation"), (
+                mutant.name
+            )
             import_module(mutant.place.owner.partition(":")[0])
 
 

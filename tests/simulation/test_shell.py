@@ -14,17 +14,18 @@ import grpc
 import pytest
 
 from crosswind.checkers.raft.inside import Watchdog
-from crosswind.clusters.simulation import knobs as knobs_
-from crosswind.clusters.simulation.knobs import SHELL_EVERY, Knobs
-from crosswind.clusters.simulation.loop import VirtualLoop
-from crosswind.clusters.simulation.shell import ShellNode
-from crosswind.clusters.simulation.stub import SimStub
-from crosswind.clusters.simulation.wal_disk import WalDisk
-from crosswind.clusters.simulator import SimCluster
-from crosswind.harness import saved, simulation
+from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.orchestrator.simulation import knobs as knobs_
+from crosswind.clusters.orchestrator.simulation.knobs import SHELL_EVERY, Knobs
+from crosswind.clusters.orchestrator.simulation.shell import ShellNode
+from crosswind.clusters.orchestrator.simulation.stub import SimStub
+from crosswind.clusters.orchestrator.simulation.wal_disk import WalDisk
+from crosswind.clusters.orchestrator.simulator import SimCluster
+from crosswind.harness import simulation
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import Probe, probe
 from crosswind.harness.run import run_plan
+from crosswind.harness.search import saved
+from crosswind.harness.search.probe import Probe, probe
 from crosswind.system.orchestrator.control_plane.driver import Driver
 from crosswind.system.orchestrator.control_plane.replica import Lost, NotLeader, Replica
 from crosswind.system.orchestrator.control_plane.requests import Requests

@@ -15,13 +15,13 @@ from typing import Any
 
 import pytest
 
-from crosswind.harness import saved
 from crosswind.harness.cli import main
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import Finding, Probe, probe
-from crosswind.harness.replay import found_again
 from crosswind.harness.run import run_plan
-from crosswind.harness.shrink import CannotShrinkError, Shrunk, shrink
+from crosswind.harness.search import saved
+from crosswind.harness.search.probe import Finding, Probe, probe
+from crosswind.harness.search.replay import found_again
+from crosswind.harness.search.shrink import CannotShrinkError, Shrunk, shrink
 from crosswind.harness.simulation import Tuning, tuning
 from crosswind.nemesis.nemesis import Step
 from crosswind.reports.record import RecordError
@@ -100,7 +100,7 @@ def test_a_regression_test_finds_the_bug_though_its_own_seed_no_longer_shows_it(
         findings = (Finding("invariants", kinds[plan.seed], ""),) if plan.seed in kinds else ()
         return Probe(plan, findings, "", 0, 1.0, 0.0, 9, tuple(schedule), {}, {})
 
-    monkeypatch.setattr("crosswind.harness.replay.probe", shows)
+    monkeypatch.setattr("crosswind.harness.search.replay.probe", shows)
     text = json.dumps(was.to_json())
     assert found_again(text).plan.seed == was.plan.seed + 5
     assert found_again(text, seeds=4).kinds == {"no-progress"}
@@ -122,7 +122,7 @@ def test_a_smaller_run_must_show_the_same_kind_of_violation(monkeypatch: pytest.
         kind = "two-leaders" if tuple(schedule) == was.schedule else "no-progress"
         return replace(one, findings=(Finding("invariants", kind, ""),))
 
-    monkeypatch.setattr("crosswind.harness.shrink.probe", another)
+    monkeypatch.setattr("crosswind.harness.search.shrink.probe", another)
     found = shrink(was)
     assert found.tries > 1
     assert (found.saved.schedule, found.saved.kinds) == (was.schedule, ("two-leaders",))

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.simulation.disk import SLOWEST_NS, SimDisk
-from crosswind.clusters.simulation.knobs import MS, Knobs
-from crosswind.clusters.simulation.loop import VirtualLoop
+from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.orchestrator.simulation.disk import SLOWEST_NS, SimDisk
+from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.system.orchestrator.control_plane.wal_format import WalError
 from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
 from crosswind.system.orchestrator.raft.records import Append, HardState, Record, Recovered, Rewrite, Snapshot

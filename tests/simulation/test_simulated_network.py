@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters import sites
-from crosswind.clusters.simulation.knobs import MS, Knobs
-from crosswind.clusters.simulation.loop import VirtualLoop
-from crosswind.clusters.simulation.network import HELD, LATE_NS, NEAR_NS, SILENT_NS, Network
+from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
+from crosswind.clusters.orchestrator.simulation.network import HELD, LATE_NS, NEAR_NS, SILENT_NS, Network
 
 AWS, GCP, AZURE = sites.control_plane(3)
 NEIGHBOUR = "worker-aws-1"

@@ -7,8 +7,16 @@ from typing import Any, cast
 
 import pytest
 
-from crosswind.clusters import sites
-from crosswind.clusters.simulation.knobs import (
+from crosswind.clusters.machine.loop import (
+    START_NS,
+    HaltedError,
+    RestlessError,
+    StandstillError,
+    StormError,
+    VirtualLoop,
+)
+from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator.simulation.knobs import (
     DRIFT,
     FASTEST_ELECTION_MS,
     KEYS,
@@ -18,14 +26,6 @@ from crosswind.clusters.simulation.knobs import (
     Knobs,
     drawn,
     from_json,
-)
-from crosswind.clusters.simulation.loop import (
-    START_NS,
-    HaltedError,
-    RestlessError,
-    StandstillError,
-    StormError,
-    VirtualLoop,
 )
 
 NODES = sites.control_plane(3)
@@ -104,7 +104,7 @@ def test_nothing_left_to_happen_is_a_standstill() -> None:
 
 
 def test_tasks_that_wake_each_other_without_end_come_to_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crosswind.clusters.simulation.loop.MOST_EVENTS", 1_000)
+    monkeypatch.setattr("crosswind.clusters.machine.loop.MOST_EVENTS", 1_000)
     loop, turns = VirtualLoop(), list[int]()
 
     async def restless() -> None:

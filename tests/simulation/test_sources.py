@@ -13,8 +13,8 @@ SOURCES = sorted(
     path
     for pattern in (
         *(
-            "clusters/simulation/*.py",
-            "clusters/simulator.py",
+            "clusters/orchestrator/simulation/*.py",
+            "clusters/orchestrator/simulator.py",
             "system/orchestrator/raft/*.py",
             "nemesis/*.py",
         ),
@@ -23,7 +23,7 @@ SOURCES = sorted(
             "system/orchestrator/control_plane/state_machine.py",
             "checkers/raft/inside.py",
         ),
-        *("harness/load.py", "harness/harm.py", "harness/watch.py", "workloads/*.py"),
+        *("harness/load.py", "harness/injector.py", "harness/watch.py", "workloads/*.py"),
         *(
             "system/orchestrator/client.py",
             "system/orchestrator/worker/agent.py",

@@ -15,14 +15,14 @@ from typing import Any
 
 import pytest
 
-from crosswind.clusters.simulator import SimCluster
-from crosswind.harness import saved
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.cli import main
 from crosswind.harness.commands import pasteable
-from crosswind.harness.executors import pool, processes
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import Finding, Probe, probe
-from crosswind.harness.sweep import Campaign, Tally, probe_all, sweep
+from crosswind.harness.search import saved
+from crosswind.harness.search.executors import pool, processes
+from crosswind.harness.search.probe import Finding, Probe, probe
+from crosswind.harness.search.sweep import Campaign, Tally, probe_all, sweep
 from crosswind.workloads.register import Registers
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
@@ -89,7 +89,7 @@ def test_an_interrupted_sweep_tells_what_it_has_found(
         args[-1](sweep(*args))
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("crosswind.harness.sweep_cli.sweep", interrupted)
+    monkeypatch.setattr("crosswind.harness.cli.sweep.sweep", interrupted)
     assert main(["sweep", "--mutant=any-log"]) == 130
     said = capsys.readouterr().out
     assert "interrupted after" in said and "--mutant=any-log" in said
@@ -151,7 +151,7 @@ NODE = "crosswind.system.orchestrator.raft.node:RaftNode"
 
 
 any_majority = Mutant("U1", "any-majority", "", (), Place(NODE, "quorum", 1))
-harmless = Mutant("U2", "harmless", "", (), Place("crosswind.clusters.simulator:SimCluster", "check", print))
+harmless = Mutant("U2", "harmless", "", (), Place("crosswind.clusters.orchestrator.simulator:SimCluster", "check", print))
 misplaced = Mutant("U3", "misplaced", "", (), Place(NODE, "no_such_method", print))
 """
 
@@ -242,7 +242,7 @@ def swept_seeds(monkeypatch: pytest.MonkeyPatch) -> list[int]:
         findings = (Finding("invariants", "two-votes", ""),) if plan.seed == 1 else ()
         return Probe(plan, findings, "", 0, 1.0, 0.0, 9, (), {}, {})
 
-    monkeypatch.setattr("crosswind.harness.sweep.probe", noted)
+    monkeypatch.setattr("crosswind.harness.search.sweep.probe", noted)
     return seeds
 
 

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from crosswind.harness.cli import main
-from crosswind.harness.executors import on_dask, processes
-from crosswind.harness.sweep import Campaign, Tally, sweep
+from crosswind.harness.search.executors import on_dask, processes
+from crosswind.harness.search.sweep import Campaign, Tally, sweep
 
 pytest.importorskip("distributed")
 
@@ -101,7 +101,7 @@ def test_a_bug_found_on_a_worker_is_saved_here(
 def test_no_scheduler_is_one_line(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("crosswind.harness.executors.CONNECT_S", 0.5)
+    monkeypatch.setattr("crosswind.harness.search.executors.CONNECT_S", 0.5)
     assert main(["sweep", "--dask", "tcp://127.0.0.1:1", "--seeds", "5"]) == 64
     error = capsys.readouterr().err
     assert error.startswith("crosswind: --dask=tcp://127.0.0.1:1: no Dask scheduler answers")

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from crosswind.checkers.raft.workers import workers
-from crosswind.clusters.simulation import knobs, node
-from crosswind.clusters.simulator import SimCluster
+from crosswind.clusters.orchestrator.simulation import knobs, node
+from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.system.orchestrator.control_plane.registry import Registry
 from tests.checkers.build import fault, history, ops
 

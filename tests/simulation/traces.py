@@ -5,10 +5,10 @@ from __future__ import annotations
 import gc
 import sys
 
-from crosswind.clusters import sites
-from crosswind.clusters.simulation.knobs import drawn
+from crosswind.clusters.orchestrator import sites
+from crosswind.clusters.orchestrator.simulation.knobs import drawn
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
+from crosswind.harness.search.probe import probe
 from crosswind.harness.simulation import Tuning
 
 NEMESES = (("partition",), ("kill",), ("pause",), ("reorder",))

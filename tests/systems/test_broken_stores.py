@@ -9,9 +9,9 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
+from crosswind.harness.fault_matrix import faults
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
-from crosswind.harness.ways import faults
 from crosswind.nemesis import schedule
 from crosswind.nemesis.nemesis import Step
 from crosswind.system.loading import word_of

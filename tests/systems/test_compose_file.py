@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from crosswind.checkers.verdict import Validity
-from crosswind.clusters.compose_file import ComposeCluster
+from crosswind.clusters.user.compose import ComposeCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
 

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from crosswind.harness.errors import PlanError
+from crosswind.harness.fault_matrix import WAYS, faults
 from crosswind.harness.plan import Plan
-from crosswind.harness.probe import probe
 from crosswind.harness.run import cluster_of
-from crosswind.harness.ways import WAYS, faults
+from crosswind.harness.search.probe import probe
 from crosswind.system.interface import Fault, Node
 from crosswind.system.loading import word_of
 from tests.required import lacking

@@ -21,7 +21,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.load import Load
 from crosswind.harness.plan import Plan
 from crosswind.harness.recorder import Recorder
-from crosswind.harness.subject import subject
+from crosswind.harness.system import subject
 from crosswind.workloads import WORKLOADS, lock
 from tests.required import lacking
 

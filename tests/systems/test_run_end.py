@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import crosswind
-from crosswind.clusters.client_routes import GIVEN, ClientRoutes
+from crosswind.clusters.user.client_routes import GIVEN, ClientRoutes
 from crosswind.harness.plan import Plan
 from crosswind.reports.record import load
 from crosswind.system.interface import Address, Node

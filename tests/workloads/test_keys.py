@@ -4,10 +4,10 @@ from random import Random
 
 import pytest
 
-from crosswind.clusters.simulation.knobs import Knobs
-from crosswind.harness.probe import probe
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.harness.search.probe import probe
+from crosswind.harness.search.sweep import Campaign
 from crosswind.harness.simulation import Tuning
-from crosswind.harness.sweep import Campaign
 from crosswind.workloads import WORKLOADS
 
 

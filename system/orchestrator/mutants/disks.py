@@ -75,7 +75,9 @@ DISKS = (
         "nameless-log",
         "the log's file is synced, its directory is not",
         ("etcd's WAL",),
-        Place("crosswind.clusters.simulation.disk:SimDisk", "sync_directory", _no_directory_sync),
+        Place(
+            "crosswind.clusters.orchestrator.simulation.disk:SimDisk", "sync_directory", _no_directory_sync
+        ),
         only_simulated=True,
     ),
     Mutant(

@@ -1,0 +1,165 @@
+"""Freezes, kills, stops and starts a cluster's containers. The engine's answers are the proof."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.container.engine import Condition, Engine
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import host
+from crosswind.clusters.orchestrator import node_files
+
+Facts = dict[str, Any]
+DATA = "/data"
+STOPPED_WITHIN_S = 10
+# How often to look for containers that have ended.
+LOOK_S = 2.0
+
+
+class Containers:
+    """The containers of one cluster.
+
+    container(site):          returns the name of a site's container
+    started(site, condition): called right after a container has started
+    ending(site):             called when a container is about to end, or has ended
+
+    starts: {site: number of starts}
+    exits:  {"node", "time_ns", "code", "why"} of containers that ended although nothing had asked them to
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        container: Callable[[str], str],
+        started: Callable[[str, Condition], Awaitable[None]],
+        ending: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self.starts: dict[str, int] = {}
+        self.exits: list[Facts] = []
+        self._engine = engine
+        self._container = container
+        self._started = started
+        self._ending = ending
+        self._up: dict[str, int] = {}  # pids of containers that should run
+
+    async def start(self, sites: Sequence[str]) -> Facts:
+        """Start the containers that do not run. Facts: {site: {"pid", "was_pid"}}."""
+        return await self._each(sites, self._start)
+
+    async def pause(self, sites: Sequence[str]) -> Facts:
+        """Freeze containers. Facts: {site: {"pid", "state": "frozen"}}."""
+        return await self._each(sites, self._pause)
+
+    async def resume(self, sites: Sequence[str]) -> Facts:
+        """Unfreeze containers, and ignore those that are not frozen. The same facts."""
+        return await self._each(sites, self._resume)
+
+    async def still_frozen(self, sites: Sequence[str]) -> list[str]:
+        conditions = await asyncio.gather(*(self._engine.condition(self._container(site)) for site in sites))
+        states = dict(zip(sites, conditions, strict=True))
+        return [f"{site} is frozen" for site, condition in states.items() if condition.state == "frozen"]
+
+    async def kill(self, sites: Sequence[str]) -> Facts:
+        """Kill with SIGKILL. Facts: {site: {"pid", "gone"}}."""
+        return await self._each(sites, self._kill)
+
+    async def stop(self, sites: Sequence[str]) -> Facts:
+        """Stop with SIGTERM. Facts: {site: {"pid", "gone", "exit_code"}}."""
+        return await self._each(sites, self._stop)
+
+    async def save(self, site: str, into: Path, metrics: bytes | None) -> None:
+        """Copy a node's files and output."""
+        name = self._container(site)
+        (stdout, stderr), files = await asyncio.gather(self._engine.logs(name), self._engine.read(name, DATA))
+        found = files | {"stdout.log": stdout, "stderr.log": stderr}
+        await asyncio.to_thread(node_files.save_files, found, into, metrics)
+
+    async def note_exits(self) -> None:
+        """Find containers that ended although nothing had asked them to. Raises ClusterError if the system under test
+        is not the reason for all of them."""
+        troubles = []
+        for site, pid in list(self._up.items()):
+            condition = await self._engine.condition(self._container(site))
+            if condition.runs or self._up.get(site) != pid:  # a fault may have ended it just now
+                continue
+            await self._leave(site)
+            code = condition.exit_code
+            try:
+                logs = await self._engine.logs(self._container(site))
+                trouble = host.reason(logs, code) or host.told_to_end(code)
+            except ClusterError:
+                trouble = "another process removed its container"
+            if trouble is None:
+                time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
+                self.exits.append(
+                    {"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)}
+                )
+            else:
+                troubles.append(f"{site} ended: {trouble}")
+        if troubles:
+            raise ClusterError("; ".join(troubles))
+
+    async def failure(self) -> ClusterError:
+        """Wait until a container ends and the system under test is not the reason, or the engine fails; return why."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            try:
+                await self.note_exits()
+            except ClusterError as error:
+                return error
+
+    async def _each(self, sites: Sequence[str], act: Callable[[str], Awaitable[Facts]]) -> Facts:
+        """Raise the first error only when all calls have ended: the engine may fail if a container is
+        removed while it starts."""
+        ended = await asyncio.gather(*map(act, sites), return_exceptions=True)
+        for error in ended:
+            if isinstance(error, BaseException):
+                raise error
+        return {site: facts for site, facts in zip(sites, ended, strict=True) if isinstance(facts, dict)}
+
+    async def _start(self, site: str) -> Facts:
+        was = await self._engine.condition(self._container(site))
+        if was.runs:
+            await self._started(site, was)
+            self._up[site] = was.pid
+            return {"pid": was.pid, "was_pid": was.pid}
+        now = await self._engine.start(self._container(site))
+        await self._started(site, now)
+        self._up[site] = now.pid
+        self.starts[site] = self.starts.get(site, 0) + 1
+        return {"pid": now.pid, "was_pid": 0}
+
+    async def _pause(self, site: str) -> Facts:
+        condition = await self._engine.condition(self._container(site))
+        if condition.state == "running":
+            condition = await self._engine.pause(self._container(site))
+        return {"pid": condition.pid, "state": condition.state}
+
+    async def _resume(self, site: str) -> Facts:
+        condition = await self._engine.condition(self._container(site))
+        if condition.state == "frozen":
+            condition = await self._engine.resume(self._container(site))
+        return {"pid": condition.pid, "state": condition.state}
+
+    async def _kill(self, site: str) -> Facts:
+        was = await self._leaving(site)
+        now = await self._engine.kill(self._container(site)) if was.runs else was
+        return {"pid": was.pid, "gone": not now.runs}
+
+    async def _stop(self, site: str) -> Facts:
+        was = await self._leaving(site)
+        now = await self._engine.stop(self._container(site), STOPPED_WITHIN_S) if was.runs else was
+        return {"pid": was.pid, "gone": not now.runs, "exit_code": now.exit_code}
+
+    async def _leaving(self, site: str) -> Condition:
+        condition = await self._engine.condition(self._container(site))
+        await self._leave(site)
+        return condition
+
+    async def _leave(self, site: str) -> None:
+        self._up.pop(site, None)
+        await self._ending(site)

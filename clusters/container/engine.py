@@ -1,0 +1,348 @@
+"""The Docker engine, called through its SDK, each call in a thread of its own."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import io
+import os
+import tarfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from crosswind.clusters.container import leftovers
+from crosswind.clusters.container.leftovers import PROJECT_LABEL
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import crashes
+from crosswind.clusters.machine.slots import OWNER_LABEL
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+    from docker.models.containers import Container
+
+T = TypeVar("T")
+SERVICE_LABEL = "com.docker.compose.service"
+TIMEOUT_S = 60
+FROZEN_WITHIN_S = 5.0
+UNABLE = "unable to freeze"
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """The state of a container.
+
+    pid:      its first process on the engine's host, or 0 if none runs
+    state:    "frozen", "running", or the engine's word for a container that does not run
+    ended_ns: wall-clock time of its last end
+    """
+
+    id: str
+    pid: int
+    state: str
+    exit_code: int
+    ended_ns: int
+
+    @property
+    def runs(self) -> bool:
+        return self.pid != 0
+
+
+class Engine:
+    """Every method raises ClusterError, in one line, if the engine does not answer or refuses."""
+
+    def __init__(self) -> None:
+        try:
+            import docker  # slow to import, and only this cluster needs it
+        except ImportError:
+            raise ClusterError("this cluster needs the package docker: pip install 'docker>=7.2'") from None
+        where = os.environ.get("DOCKER_HOST", "unix:///var/run/docker.sock")
+        try:
+            self._client: DockerClient = docker.from_env(timeout=TIMEOUT_S)
+        except docker.errors.DockerException as error:
+            raise ClusterError(f"no Docker engine answers at {where}: {_root(error)}") from None
+        with _explained(f"use the Docker engine at {where}"):
+            self._client.ping()
+
+    def close(self) -> None:
+        self._client.close()
+
+    async def condition(self, name: str) -> Condition:
+        return await self._do(name, "inspect", _condition)
+
+    async def pause(self, name: str) -> Condition:
+        """Freeze a container. The freezer of cgroup v1 gives up if processes start meanwhile, so try
+        again."""
+        import docker
+
+        def pause(container: Container) -> None:
+            deadline_s = time.monotonic() + FROZEN_WITHIN_S
+            while True:
+                try:
+                    return container.pause()
+                except docker.errors.APIError as error:
+                    if UNABLE not in str(error) or time.monotonic() > deadline_s:
+                        raise
+
+        return await self._change(name, "pause", pause)
+
+    async def resume(self, name: str) -> Condition:
+        return await self._change(name, "unpause", lambda container: container.unpause())
+
+    async def kill(self, name: str) -> Condition:
+        """Kill a container, also a frozen one; return when it has ended."""
+
+        def kill(container: Container) -> None:
+            container.kill("SIGKILL")
+            container.wait(timeout=TIMEOUT_S)
+
+        return await self._change(name, "kill", kill)
+
+    async def stop(self, name: str, timeout_s: int) -> Condition:
+        """Send SIGTERM, and SIGKILL if it has not ended in time."""
+        return await self._change(name, "stop", lambda container: container.stop(timeout=timeout_s))
+
+    async def start(self, name: str) -> Condition:
+        return await self._change(name, "start", lambda container: container.start())
+
+    async def run(self, name: str, argv: Sequence[str]) -> str:
+        """Run a command in a container, as root with the right to change its network; return the output."""
+
+        def run(container: Container) -> str:
+            may = "NET_ADMIN" in (container.attrs["HostConfig"]["CapAdd"] or ())
+            result = container.exec_run(list(argv), privileged=not may, user="root")
+            code, output = result.exit_code, result.output
+            text = (output if isinstance(output, bytes) else b"".join(output)).decode("utf-8", "replace")
+            if code != 0:
+                raise ClusterError(
+                    f"`{' '.join(argv)}` in {name} failed with exit code {code}: {text.strip()}"
+                )
+            return text
+
+        return await self._do(name, "run a command in", run)
+
+    async def logs(self, name: str) -> tuple[bytes, bytes]:
+        """Return (stdout, stderr) since the container was created."""
+        return await self._do(
+            name,
+            "read the logs of",
+            lambda container: (
+                container.logs(stdout=True, stderr=False),
+                container.logs(stdout=False, stderr=True),
+            ),
+        )
+
+    async def last_lines(self, name: str, count: int = 5) -> str:
+        """Return the last lines of a container's output, to append to an error message."""
+        said = [line for log in await self.logs(name) for line in crashes.excerpt(log, count)]
+        lines = "".join(f"\n  {line[:300]}" for line in said)
+        return f"; its last lines:{lines or ' none'}"
+
+    async def read(self, name: str, directory: str) -> dict[str, bytes]:
+        """Return {file name: content} of a directory in a container, or {} if there is no such directory. The
+        container need not run."""
+
+        def read(container: Container) -> dict[str, bytes]:
+            import docker
+
+            try:
+                stream, _ = container.get_archive(directory)
+            except docker.errors.NotFound:
+                return {}
+            return _files(b"".join(stream))
+
+        return await self._do(name, "read files of", read)
+
+    async def wipe(self, name: str, directory: str) -> None:
+        """Empty a directory on a volume of a container that does not run."""
+
+        def wipe(container: Container) -> None:
+            self._client.containers.run(
+                container.attrs["Image"],
+                ["sh", "-c", f"rm -rf {directory}/*"],
+                volumes_from=[str(container.id)],
+                network_mode="none",
+                user="root",
+                entrypoint=[],
+                remove=True,
+            )
+
+        await self._do(name, "wipe the data of", wipe)
+
+    async def remove(self, name: str) -> None:
+        await self._do(name, "remove", lambda container: container.remove(force=True, v=True))
+
+    async def variable(self, name: str, variable: str) -> str:
+        """Return an environment variable of a container, or "" if it is not set."""
+
+        def read(container: Container) -> str:
+            pairs = dict(pair.partition("=")[::2] for pair in container.attrs["Config"]["Env"])
+            return str(pairs.get(variable, ""))
+
+        return await self._do(name, "inspect", read)
+
+    async def is_current(self, name: str) -> bool:
+        """Return whether a container was created from the newest version of its image."""
+
+        def compare(container: Container) -> bool:
+            now = self._client.images.get(container.attrs["Config"]["Image"])
+            return bool(container.attrs["Image"] == now.id)
+
+        return await self._do(name, "inspect the image of", compare)
+
+    async def has_realtime(self, image: str, share: int) -> bool:
+        """Return whether a container may have this share of real-time scheduling (µs of each second), which
+        it needs on cgroup v1. The engine cannot tell, so this tries it."""
+        import docker
+
+        def try_it() -> bool:
+            if str(self._client.info().get("CgroupVersion")) != "1":
+                return False
+            try:
+                trial = self._client.containers.create(
+                    image, ["true"], network_mode="none", cpu_rt_runtime=share
+                )
+            except docker.errors.DockerException:
+                return False
+            try:
+                trial.start()
+            except docker.errors.DockerException:
+                return False
+            finally:
+                trial.remove(force=True)
+            return True
+
+        return await asyncio.to_thread(try_it)
+
+    def remove_project(self, project: str) -> list[str]:
+        """Remove a compose project's containers, networks and volumes; return the names of the containers."""
+        with _explained(f"remove what is left of {project}"):
+            return leftovers.remove_project(self._client, project)
+
+    async def services(self, project: str) -> dict[str, str]:
+        """Return {service: container name} of a compose project, also for containers that do not run."""
+
+        def services() -> dict[str, str]:
+            found = self._client.containers.list(
+                all=True, filters={"label": f"{PROJECT_LABEL}={project}"}, ignore_removed=True
+            )
+            return {container.labels[SERVICE_LABEL]: str(container.name) for container in found}
+
+        with _explained(f"list the containers of {project}"):
+            return await asyncio.to_thread(services)
+
+    async def containers(self, project: str | None = None) -> list[dict[str, Any]]:
+        """Return what the engine knows of each container, or of those of a compose project, as `docker inspect`
+        shows it."""
+        of: dict[str, str | list[str] | bool] = {"label": f"{PROJECT_LABEL}={project}"} if project else {}
+
+        def inspect() -> list[dict[str, Any]]:
+            found = self._client.containers.list(all=True, filters=of, ignore_removed=True)
+            return [container.attrs for container in found]
+
+        with _explained(f"list the containers of {project or 'this engine'}"):
+            return await asyncio.to_thread(inspect)
+
+    def images(self, name: str) -> list[str]:
+        """Return the tags of an image, such as "crosswind/base:1"; of `name:tag` only that one."""
+        with _explained(f"look for the image {name}"):
+            return [tag for image in self._client.images.list(name) for tag in image.tags]
+
+    def build(self, name: str, dockerfile: str) -> None:
+        """Build an image that needs no files."""
+        with _explained(f"build the image {name}"):
+            self._client.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=name, rm=True)
+
+    def projects(self, owner: str) -> list[str]:
+        """Return the compose projects that this owner's runs have created, even if only a part is left."""
+        of: dict[str, str | list[str] | bool] = {"label": f"{OWNER_LABEL}={owner}"}
+        with _explained("list what killed runs have left behind"):
+            labels = [
+                *(
+                    each.labels
+                    for each in self._client.containers.list(all=True, filters=of, ignore_removed=True)
+                ),
+                *(each.attrs["Labels"] for each in self._client.networks.list(filters=of)),
+                *(each.attrs["Labels"] for each in self._client.volumes.list(filters=of)),
+            ]
+        return sorted({found[PROJECT_LABEL] for found in labels if PROJECT_LABEL in found})
+
+    def subnets(self) -> list[str]:
+        """Return the subnets of all networks, such as "10.10.0.0/24"."""
+        with _explained("list networks"):
+            return [
+                config["Subnet"]
+                for network in self._client.networks.list()
+                for config in (network.attrs.get("IPAM") or {}).get("Config") or []
+                if "Subnet" in config
+            ]
+
+    async def _change(self, name: str, verb: str, act: Callable[[Container], Any]) -> Condition:
+        def change(container: Container) -> Condition:
+            act(container)
+            container.reload()
+            return _condition(container)
+
+        return await self._do(name, verb, change)
+
+    async def _do(self, name: str, verb: str, act: Callable[[Container], T]) -> T:
+        def do() -> T:
+            with _explained(f"{verb} {name}"):
+                return act(self._client.containers.get(name))
+
+        return await asyncio.to_thread(do)
+
+
+@contextlib.contextmanager
+def _explained(doing: str) -> Iterator[None]:
+    import docker
+    import requests
+
+    try:
+        yield
+    except requests.ReadTimeout:
+        raise ClusterError(
+            f"cannot {doing}: the Docker engine did not answer within {TIMEOUT_S} s; if `docker info`"
+            " does not answer either, restart the engine"
+        ) from None
+    except (docker.errors.DockerException, requests.RequestException) as error:
+        said = getattr(error, "explanation", None) or error
+        raise ClusterError(f"cannot {doing}: {str(said).strip()}") from None
+
+
+def _root(error: BaseException) -> BaseException:
+    """Return the original error, which the SDK wraps in several others."""
+    while (below := error.__cause__ or error.__context__) is not None:
+        error = below
+    return error
+
+
+def _condition(container: Container) -> Condition:
+    state = container.attrs["State"]
+    runs = bool(state["Running"])
+    return Condition(
+        id=str(container.id),
+        pid=int(state["Pid"]),
+        state="frozen" if state["Paused"] else "running" if runs else str(state["Status"]),
+        exit_code=int(state["ExitCode"]),
+        ended_ns=_wall_ns(state["FinishedAt"]),
+    )
+
+
+def _wall_ns(text: str) -> int:
+    """Parse Docker's time, which has nanoseconds. Before the first end it is in the year 1."""
+    moment = datetime.fromisoformat(text[:19] + "+00:00")
+    fraction = text[20:].rstrip("Z").ljust(9, "0")[:9]
+    return int(moment.timestamp()) * 10**9 + (int(fraction) if fraction.isdigit() else 0)
+
+
+def _files(archive: bytes) -> dict[str, bytes]:
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        found = {}
+        for member in tar.getmembers():
+            content = tar.extractfile(member) if member.isfile() else None
+            if content is not None:
+                found[member.name.rsplit("/", 1)[-1]] = content.read()
+        return found

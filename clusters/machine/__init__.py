@@ -1,0 +1,1 @@
+"""This machine: addresses, scratch directories, clocks, and the pipe to the supervisor."""

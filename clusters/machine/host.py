@@ -1,0 +1,154 @@
+"""Faults of this host itself, which must not count against the system under test."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import resource
+import socket
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import crashes
+from crosswind.clusters.machine.slots import Slot
+from crosswind.clusters.machine.supervisor_client import Supervision
+
+# In a cluster's data directory, and in its saved logs.
+LAG = "lag.jsonl"
+
+# Connections of a few dozen clients through the links, two descriptors each.
+OPEN_FILES = 1024
+LEAST_FREE_BYTES = 2**20
+LEAST_ADDRESSES_BYTES = 2**30
+# Exit codes of processes, and of containers, that SIGKILL has ended.
+SIGKILL = (-9, 137)
+# A server ends like this if another process tells it to: in order, or by SIGTERM, SIGINT or SIGHUP.
+_TOLD = (0, -15, 143, -2, 130, -1, 129)
+KILLED = "another process killed it, or the kernel did for lack of memory"
+RAISE_LIMIT = f"raise the limit with `ulimit -n {4 * OPEN_FILES}`"
+
+_TROUBLES = {
+    errno.EMFILE: f"it had too few file descriptors; {RAISE_LIMIT}",
+    errno.ENOSPC: "its disk is full",
+    errno.EROFS: "its disk is read-only",
+}
+
+
+def check_limits() -> None:
+    """Raise this process' limit of open files as far as it may. Raises ClusterError if that is too low, or if there is
+    so little memory that gRPC would end the process without a word."""
+    memory, _ = resource.getrlimit(resource.RLIMIT_AS)
+    if memory != resource.RLIM_INFINITY and memory < LEAST_ADDRESSES_BYTES:
+        raise ClusterError(
+            f"a cluster's processes need {LEAST_ADDRESSES_BYTES >> 20} MB of virtual memory each, and only"
+            f" {memory >> 20} are allowed; raise the limit with `ulimit -v unlimited`"
+        )
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY and hard < OPEN_FILES:
+        raise ClusterError(
+            f"a cluster needs {OPEN_FILES} open files, and only {hard} are allowed; {RAISE_LIMIT}"
+        )
+    if hard != resource.RLIM_INFINITY and soft < hard:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def accept(listener: socket.socket) -> socket.socket | None:
+    """Return the next connection, or None if it has been closed again. Ends this process if it may not open more files:
+    connections that fail for this reason would look like the system's fault."""
+    try:
+        return listener.accept()[0]
+    except OSError as error:
+        if error.errno in (errno.EMFILE, errno.ENFILE):
+            sys.exit(f"there are too few file descriptors; {RAISE_LIMIT}")
+        return None
+
+
+def trouble(directory: Path, code: int) -> str | None:
+    """Return why a process with its data and logs in this directory ended with this code, if the system under test
+    is not the reason: a full or read-only disk, too few file descriptors, or a kill from outside."""
+    try:
+        disk = os.statvfs(directory)
+    except OSError as error:
+        return f"cannot use {directory}: {error.strerror}"
+    if disk.f_flag & os.ST_RDONLY:
+        return f"the disk of {directory} is read-only; set TMPDIR to a directory on another disk"
+    if disk.f_bavail * disk.f_frsize < LEAST_FREE_BYTES:
+        return (
+            f"the disk of {directory} is full; free some space, or set TMPDIR to a directory on another disk"
+        )
+    return reason(output(directory), code)
+
+
+def output(directory: Path) -> list[bytes]:
+    """Return what a process with its logs in this directory has written to stdout and stderr."""
+    return [(directory / log).read_bytes() for log in ("stdout.log", "stderr.log")]
+
+
+def last_line(logs: Sequence[bytes]) -> str:
+    """Return the message of a crash, or else the last line, shortened. stderr goes before stdout."""
+    tails = [lines for log in reversed(logs) if (lines := crashes.tail(log))]
+    said = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
+    return next(filter(None, said), "").strip()[:200]
+
+
+def reason(logs: Sequence[bytes], code: int) -> str | None:
+    """Return why a process with these logs ended with this code, if its last lines or the code show that the system
+    under test is not the reason."""
+    said = b"".join(log[-4096:] for log in logs)
+    for number, why in _TROUBLES.items():
+        if os.strerror(number).encode() in said:
+            return why
+    return KILLED if code in SIGKILL else None
+
+
+def obeyed(code: int | None) -> bool:
+    """Return whether a user's server has obeyed SIGTERM: it chose its exit code, and no other signal ended it."""
+    return code is not None and (0 <= code <= 128 or code in (*_TOLD, 255))
+
+
+def told_to_end(code: int) -> str | None:
+    """Return why a node that had served ended with this code, if its system may not be to blame."""
+    said = f"another process told it to end, or it gave up by itself (exit code {code})"
+    return said if code in _TOLD else None
+
+
+async def watch(
+    data_dir: Path,
+    *,
+    slot: Slot | None = None,
+    own: bool = False,
+    on_end: Callable[[ClusterError], None] = lambda error: None,
+) -> Supervision:
+    """Start a supervisor that measures how late this host is.
+
+    If this process is killed, the supervisor removes the slot's containers, networks and volumes if they are this
+    run's own.
+    """
+    data_dir.mkdir(parents=True, exist_ok=True)
+    supervision = await Supervision.start(
+        data_dir / "supervisor.log",
+        lambda exit_: None,
+        project=slot.project if slot is not None and own else None,
+        keep_fds=[slot.lock_fd] if slot is not None else [],
+        on_end=on_end,
+    )
+    try:
+        await supervision.ask("open", nodes=[], dials=[], delays_s=[], seed=0)
+        await supervision.ask("measure", path=str(data_dir / LAG))
+    except BaseException:
+        await supervision.close()
+        raise
+    return supervision
+
+
+def save_records(data_dir: Path, into: Path, exits: Sequence[dict[str, Any]]) -> None:
+    """Write into/lag.jsonl, which tells how late this host was, and into/exits.jsonl, a line for each process that
+    ended unasked."""
+    into.mkdir(parents=True, exist_ok=True)
+    measured = data_dir / LAG
+    (into / LAG).write_bytes(measured.read_bytes() if measured.exists() else b"")
+    (into / "exits.jsonl").write_text("".join(json.dumps(facts) + "\n" for facts in exits))

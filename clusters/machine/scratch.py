@@ -1,0 +1,129 @@
+"""Temporary directories that killed processes do not leave behind for good.
+
+Each is locked (flock) by the process that made it. The kernel releases the lock when that process has ended,
+however it ended. So a directory that nobody has locked was left behind: the supervisor of the killed run
+removes it, or else the next start, together with what is left of its nodes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import shutil
+import signal
+import stat
+import subprocess
+import sys
+import time
+import weakref
+from pathlib import Path
+from tempfile import TemporaryDirectory, gettempdir
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.strays import kill_nodes_in
+from crosswind.clusters.machine.supervisor_client import python_env
+
+# A file system in memory, if there is one. There syncs take no real time.
+MEMORY = Path("/dev/shm")
+_PREFIX = "scratch-"
+_POLL_S = 0.05
+# How long nodes' disks may take to unmount themselves after their harness was killed.
+UNMOUNTED_WITHIN_S = 5.0
+
+
+def temporary(*, in_memory: bool = False) -> TemporaryDirectory[str]:
+    """Return an empty directory, which lasts at most as long as this process. Raises ClusterError or OSError."""
+    clear()
+    place = MEMORY if in_memory and MEMORY.is_dir() else Path(gettempdir())
+    while True:
+        made = TemporaryDirectory(prefix=_PREFIX, dir=own_directory(_home(place)))
+        with contextlib.suppress(FileNotFoundError):
+            lock_fd = os.open(made.name, os.O_RDONLY)
+            weakref.finalize(made, os.close, lock_fd)
+            fcntl.flock(lock_fd, fcntl.LOCK_EX)
+            if Path(made.name).exists():
+                _leave_when_asked()
+                return made
+        made.cleanup()  # another process took it for one that was left behind
+
+
+def clear(within_s: float = 0.0, parent: int | None = None) -> None:
+    """Remove this user's directories whose processes have ended. Nodes' disks (disks/) in them may take a moment
+    to unmount themselves.
+
+    parent: wait until this process, our parent, has ended. It closes its pipes to us before it releases its locks.
+    """
+    deadline_s = time.monotonic() + within_s
+    while os.getppid() == parent and time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)
+    homes = [_home(place) for place in (Path(gettempdir()), MEMORY)]
+    left = [path for home in homes if _is_ours(home) for path in home.glob(f"{_PREFIX}*")]
+    while left := [path for path in left if not _remove(path)]:
+        if time.monotonic() > deadline_s:
+            return
+        time.sleep(_POLL_S)
+
+
+def _leave_when_asked() -> None:
+    """Have signals that end this process call `leave`, unless the program handles them itself."""
+    with contextlib.suppress(ValueError):  # only the main thread may
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) is signal.SIG_DFL:
+                signal.signal(number, leave)
+
+
+def leave(number: int, frame: object) -> None:
+    """Handle a signal: end this process by it at once, and have another one remove what is left behind then."""
+    code = f"import sys; from {__name__} import clear; sys.stdin.read(); clear({UNMOUNTED_WITHIN_S}, {os.getpid()})"
+    subprocess.Popen(
+        [sys.executable, "-c", code],
+        env=python_env(os.environ),
+        stdin=subprocess.PIPE,  # ends with this process
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+
+
+def own_directory(directory: Path | None = None) -> Path:
+    """Return a directory of this user's own in a place that all users share, such as /tmp, and create it if it is
+    missing. Raises ClusterError if it is another's."""
+    directory = directory or _home(Path(gettempdir()))
+    directory.mkdir(mode=0o700, exist_ok=True)
+    if not _is_ours(directory):
+        raise ClusterError(f"{directory} is not this user's own directory; remove it")
+    return directory
+
+
+def _home(place: Path) -> Path:
+    return place / f"crosswind-{os.getuid()}"
+
+
+def _is_ours(directory: Path) -> bool:
+    """Another user may have put a link there, to have us remove what it leads to."""
+    try:
+        status = directory.lstat()
+    except FileNotFoundError:
+        return False
+    return stat.S_ISDIR(status.st_mode) and status.st_uid == os.getuid()
+
+
+def _remove(path: Path) -> bool:
+    """Remove a directory unless its process lives. Return False if something of it is left."""
+    try:
+        lock_fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    except FileNotFoundError:
+        return True
+    try:
+        fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return True
+    else:
+        kill_nodes_in(path)
+        shutil.rmtree(path, ignore_errors=True)
+        return not path.exists()
+    finally:
+        os.close(lock_fd)

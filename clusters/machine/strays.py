@@ -1,0 +1,92 @@
+"""Recognises processes that have lost their parent and have no reaper (reaper.py). Linux only."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+from functools import cache
+from pathlib import Path
+
+from crosswind.clusters.machine.process_tree import family, send, table
+
+# In the environment of a node: the directory of its logs.
+MARK = "CROSSWIND_NODE_LOGS"
+LOGS = ("stdout.log", "stderr.log")
+
+
+def kill_nodes_in(directory: Path) -> None:
+    """Kill what is left of nodes in or below a directory, after their reapers were killed.
+
+    Such a process has inherited the node's mark or its output. Servers that set their title overwrite the first,
+    and daemons close the second. Working in the directory is no sign: a user's shell may do that.
+    """
+    directory = directory.resolve()
+
+    def is_left(process: Path) -> bool:
+        signs = [
+            Path(word.partition("=")[2])
+            for word in _words(process / "environ")
+            if word.startswith(f"{MARK}=")
+        ]
+        signs += [
+            file for file in (_target(process / "fd/1"), _target(process / "fd/2")) if file.name in LOGS
+        ]
+        return any(sign.is_relative_to(directory) for sign in signs)
+
+    send(
+        family(int(process.name) for process in Path("/proc").glob("[0-9]*") if is_left(process)),
+        signal.SIGKILL,
+    )
+
+
+def daemons_on(directory: Path, *, after: int) -> list[int]:
+    """Return the orphans that use a directory, of those that started after a process: they work in it, have a file
+    open there, or were told of it by their arguments or environment."""
+    named = re.compile(rf"(^|[=:\s]){re.escape(str(directory))}(/|\s|$)")
+
+    def uses(process: Path) -> bool:
+        links = [process / "cwd"]
+        with contextlib.suppress(OSError):
+            links += (process / "fd").iterdir()
+        told = [*_words(process / "cmdline"), *_words(process / "environ")]
+        return any(_target(link).is_relative_to(directory) for link in links) or any(map(named.search, told))
+
+    entries = table()
+    if after not in entries:
+        return []
+    return [
+        pid
+        for pid, entry in entries.items()
+        if entry.parent == _adopter()
+        and (entry.started, pid) > (entries[after].started, after)
+        and uses(Path(f"/proc/{pid}"))
+    ]
+
+
+@cache
+def _adopter() -> int:
+    """Return the process that adopts our orphans: init, or a subreaper above us. Only an orphan can show it."""
+    script = "exec 3<&0; read -r line <&3 & echo $!"
+    with subprocess.Popen(
+        ["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd="/"
+    ) as shell:
+        assert shell.stdout is not None
+        shell.wait()
+        return table()[int(shell.stdout.readline())].parent
+
+
+def _words(file: Path) -> list[str]:
+    try:
+        return os.fsdecode(file.read_bytes()).split("\0")
+    except OSError:
+        return []
+
+
+def _target(link: Path) -> Path:
+    try:
+        return link.readlink()
+    except OSError:
+        return Path()

@@ -1,0 +1,100 @@
+"""Starts the supervisor and sends it requests."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import crashes
+from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
+
+ENDED_WITHIN_S = 15.0
+
+
+class Supervision:
+    """A running supervisor. It ends with `close`, or with this process.
+
+    on_exit(facts): called with {"node", "time_ns", "code"} when a process ends although nothing asked it to
+    on_end(error):  called when the supervisor itself has ended, also after `close`
+    """
+
+    def __init__(
+        self,
+        process: asyncio.subprocess.Process,
+        log: Path,
+        on_exit: Callable[[dict[str, Any]], None],
+        on_end: Callable[[ClusterError], None],
+    ) -> None:
+        self.pid = process.pid
+        self._pipe = Pipe(
+            process,
+            "the supervisor",
+            news=lambda message: on_exit(message["exit"]),
+            last_words=lambda: last_lines(log),
+            ended=on_end,
+        )
+
+    @classmethod
+    async def start(
+        cls,
+        log: Path,
+        on_exit: Callable[[dict[str, Any]], None],
+        *,
+        project: str | None = None,
+        keep_fds: Sequence[int] = (),
+        on_end: Callable[[ClusterError], None] = lambda error: None,
+    ) -> Supervision:
+        """Start a supervisor.
+
+        log:      the file for its own errors
+        project:  a Docker Compose project that it removes if this process ends without calling `close`
+        keep_fds: file descriptors that stay open as long as it runs, such as the lock of a lease
+        """
+        with log.open("ab") as errors:
+            process = await asyncio.create_subprocess_exec(
+                sys.executable,
+                "-m",
+                "crosswind.clusters.supervisor",
+                *(["--project", project] if project is not None else []),
+                stdin=asyncio.subprocess.PIPE,
+                stdout=asyncio.subprocess.PIPE,
+                stderr=errors,
+                start_new_session=True,
+                pass_fds=keep_fds,
+                limit=LINE_BYTES,
+                env=python_env(os.environ),
+                cwd=log.parent,
+            )
+        return cls(process, log, on_exit, on_end)
+
+    async def ask(self, verb: str, *, timeout_s: float = 10.0, **arguments: Any) -> Any:
+        """Send a request. Raises ClusterError if the supervisor refuses, has ended, or does not answer in
+        time."""
+        return await self._pipe.ask(verb, timeout_s=timeout_s, **arguments)
+
+    async def close(self) -> None:
+        """End the supervisor and all its children."""
+        await self._pipe.close(ENDED_WITHIN_S)
+
+
+def python_env(env: Mapping[str, str]) -> dict[str, str]:
+    """Return an environment in which `python -m crosswind…` works from any directory."""
+    root = str(Path(__file__).parents[3])
+    paths = [root, *filter(None, env.get("PYTHONPATH", "").split(os.pathsep))]
+    return {**env, "PYTHONPATH": os.pathsep.join(paths)}
+
+
+def last_lines(*logs: Path, count: int = 5) -> str:
+    """Return the last lines of some logs, to append to an error message, or "" if they are empty."""
+    lines: list[str] = []
+    for log in logs:
+        with contextlib.suppress(OSError), log.open("rb") as file:
+            file.seek(max(0, log.stat().st_size - crashes.TAIL_BYTES))
+            lines += crashes.excerpt(file.read(), count)
+    return "; its last lines:\n" + "\n".join(f"  {line[:300]}" for line in lines) if lines else ""

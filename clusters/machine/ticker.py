@@ -1,0 +1,90 @@
+"""Measures how late this host runs timers and syncs: `python -m crosswind.clusters.machine.ticker FILE`.
+
+It is a process of its own, so that it measures the host and not its caller. It sleeps 5 ms at a time.
+Another thread syncs a small file 10 times a second, which may take 20 ms on a healthy disk. For each sleep
+or sync that ended more than 5 ms late, it writes a JSON line [time_ns, lag_ns] to FILE: the end
+(CLOCK_MONOTONIC) and the delay. Lines may cover the same time.
+
+A busy host wakes a sleeper soon, but lets whoever computes wait, such as a node that starts. So it also looks how long
+the cluster's processes, its siblings, were ready to run but had no CPU (Linux only).
+
+The supervisor, which passes on all messages between nodes, writes down its own delays (`time_this_loop`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import TextIO
+
+PERIOD_NS = 5_000_000
+REPORTED_LAG_NS = 5_000_000
+SYNC_PERIOD_S = 0.1
+NORMAL_SYNC_NS = 20_000_000
+LOOK_NS = 250_000_000
+# A process that has waited less of this time for a CPU is not held up.
+NORMAL_WAIT_NS = 50_000_000
+
+
+def main(path: Path) -> None:
+    # Measure from before the file exists, and from one clock reading to the next, so that there is no gap.
+    now_ns = time.monotonic_ns()
+    with path.open("a", buffering=1) as file, path.with_suffix(".probe").open("wb", buffering=0) as probe:
+        threading.Thread(target=_time_syncs, args=(probe.fileno(), file), daemon=True).start()
+        waited, looked_ns = _waited_ns(), now_ns
+        while True:
+            time.sleep(PERIOD_NS / 1e9)
+            now_ns = _report(file, now_ns + PERIOD_NS)
+            if now_ns - looked_ns >= LOOK_NS:
+                before, waited = waited, _waited_ns()
+                most_ns = max((ns - before.get(pid, 0) for pid, ns in waited.items()), default=0)
+                if most_ns > NORMAL_WAIT_NS:
+                    file.write(f"[{now_ns}, {min(most_ns, now_ns - looked_ns)}]\n")
+                looked_ns = now_ns
+
+
+async def time_this_loop(path: Path, now_ns: int) -> None:
+    """Report how late this process does what is due, until cancelled. now_ns: CLOCK_MONOTONIC at the call"""
+    with path.open("a", buffering=1) as file:
+        while True:
+            await asyncio.sleep(PERIOD_NS / 1e9)
+            now_ns = _report(file, now_ns + PERIOD_NS)
+
+
+def _waited_ns() -> dict[str, int]:
+    """Return how long each other child of our parent has waited for a CPU: its first thread, since it started."""
+    waited = {}
+    with contextlib.suppress(OSError):  # not on Linux
+        parent = os.getppid()
+        for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
+            with contextlib.suppress(OSError):  # it has ended
+                waited[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])
+    return waited
+
+
+def _time_syncs(probe_fd: int, file: TextIO) -> None:
+    """Report slow syncs as lag, since a follower answers only after a sync. Only the time beyond a normal
+    sync counts: otherwise a healthy disk would extend every time limit."""
+    while True:
+        began_ns = time.monotonic_ns()
+        os.pwrite(probe_fd, began_ns.to_bytes(8, "little"), 0)
+        os.fsync(probe_fd)
+        _report(file, began_ns + NORMAL_SYNC_NS)
+        time.sleep(SYNC_PERIOD_S)
+
+
+def _report(file: TextIO, due_ns: int) -> int:
+    """Write a line if it is late; return the time in ns."""
+    now_ns = time.monotonic_ns()
+    if now_ns - due_ns > REPORTED_LAG_NS:
+        file.write(f"[{now_ns}, {now_ns - due_ns}]\n")
+    return now_ns
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]))

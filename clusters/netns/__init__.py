@@ -1,0 +1,1 @@
+"""Faults between network namespaces."""

@@ -1,0 +1,1 @@
+"""Clusters of the orchestrator: local processes, containers and the simulator."""

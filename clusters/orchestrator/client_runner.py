@@ -1,0 +1,121 @@
+"""Runs clients and observers in a container for a harness outside: `python -m crosswind.clusters.orchestrator.client_runner`.
+
+It takes requests on stdin and answers on stdout (pipe.py). Both are sent as [class name, fields].
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import os
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import pipe
+from crosswind.clusters.orchestrator.observer import Observer
+from crosswind.system.orchestrator import client as commands
+from crosswind.system.orchestrator import object_client as objects
+from crosswind.system.orchestrator.client import Client, Refused, Service, Unresolved
+from crosswind.system.orchestrator.object_client import ObjectClient
+from crosswind.system.orchestrator.tls import Tls, tls_from_env
+
+_TRAVELLERS = (
+    *(commands.Append, commands.Put, commands.CompareAndSet, commands.Read, commands.Answer),
+    *(objects.PutObject, objects.ReplaceObject, objects.GetObject, objects.ObjectAnswer),
+)
+_CLIENTS: dict[Service, type[Any]] = {"control-plane": Client, "workers": ObjectClient}
+_CLASSES: dict[str, type[Any]] = {kind.__name__: kind for kind in _TRAVELLERS}
+
+
+def pack(thing: Any) -> list[Any]:
+    return [type(thing).__name__, dataclasses.asdict(thing)]
+
+
+def unpack(packed: list[Any]) -> Any:
+    name, fields = packed
+    return _CLASSES[name](**{k: tuple(v) if isinstance(v, list) else v for k, v in fields.items()})
+
+
+class Carrier:
+    """Answers requests: each public coroutine is a verb. Clients are known by their ids."""
+
+    def __init__(self, tls: Tls | None) -> None:
+        self._tls = tls
+        self._clients: dict[str, Client | ObjectClient] = {}
+        self._observer: Observer | None = None
+
+    async def open(self, service: Service, client_id: str, deadline_s: float, **how: Any) -> dict[str, Any]:
+        """Open a client. how: the arguments of the service's client class."""
+        self._clients[client_id] = _CLIENTS[service](client_id=client_id, tls=self._tls, **how)
+        return await _fate(self._clients[client_id].open(deadline_s))
+
+    async def submit(self, client_id: str, request: list[Any], ask_twice: bool) -> dict[str, Any]:
+        """Return {"answer"}, or {"refused" or "unresolved": the reason, "node"}."""
+        return await _fate(self._client(client_id).submit(unpack(request), ask_twice=ask_twice))
+
+    async def close(self, client_id: str) -> None:
+        await self._client(client_id).close()
+        del self._clients[client_id]
+
+    async def observe(self, **how: Any) -> None:
+        """Start an observer. how: the arguments of Observer."""
+        self._observer = Observer(tls=self._tls, **how)
+
+    async def serving(self, node: str, within_s: float) -> bool:
+        return await self._looking().serving(node, within_s)
+
+    async def status(self, node: str) -> dict[str, Any] | None:
+        return await self._looking().status(node)
+
+    async def get(self, node: str, path: str) -> tuple[int, str] | None:
+        answer = await self._looking().get(node, path)
+        return (answer[0], answer[1].decode("utf-8", "replace")) if answer else None
+
+    async def end(self) -> None:
+        for client in self._clients.values():
+            await client.close()
+        if self._observer is not None:
+            await self._observer.close()
+
+    def _client(self, client_id: str) -> Client | ObjectClient:
+        if client_id not in self._clients:
+            raise ClusterError(f"client {client_id} has not been opened")
+        return self._clients[client_id]
+
+    def _looking(self) -> Observer:
+        if self._observer is None:
+            raise ClusterError("`observe` must be called first")
+        return self._observer
+
+
+async def _fate(work: Any) -> dict[str, Any]:
+    try:
+        answer = await work
+    except Refused as refused:
+        return {"refused": str(refused), "node": refused.node}
+    except Unresolved as doubt:
+        return {"unresolved": str(doubt), "node": doubt.node}
+    return {"answer": None if answer is None else pack(answer)}
+
+
+async def _credentials() -> Tls | None:
+    """Return the clients' certificate, once the control plane has created it."""
+    directory = os.environ.get("TLS_DIR")
+    while directory and not Path(directory, "client", "ca.crt").exists():
+        await asyncio.sleep(0.05)
+    return tls_from_env(os.environ, "client")
+
+
+async def main() -> None:
+    carrier = Carrier(await _credentials())
+    try:
+        requests, tell = await pipe.standard_streams()
+        tell({"ready": True})
+        await pipe.serve(requests, carrier, tell)
+    finally:
+        await carrier.end()
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -1,0 +1,179 @@
+"""The compose project of a Docker cluster: its containers' names and addresses, and how they are made."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import slots
+from crosswind.clusters.orchestrator import sites
+
+FILE = Path(__file__).resolve().parents[2] / "compose" / "docker-compose.yml"
+# A share of real-time scheduling for the gateway, in µs of each second, as that file has it.
+REALTIME_US = 400_000
+GATEWAY_IMAGE = "crosswind/gateway"
+REALTIME = FILE.with_name("docker-compose.realtime.yml")
+GATEWAY, STORE = "gateway", "minio"
+SERVICES = (GATEWAY, STORE)
+CLIENTS = "clients"
+# User ids in the clients' container: traffic of each is routed as from that cloud. The observer has its own.
+CLIENT_UIDS = {"aws": 2001, "gcp": 2002, "azure": 2003}
+OBSERVER_UID = 2000
+NODE_UID = 10001
+# Creating containers usually takes some seconds.
+ANSWERS_WITHIN_S = 120.0
+GRPC_PORT = 50051
+WORKER_PORT = 50052
+HTTP_PORT = 8080
+STORE_PORT = 9000
+_LAST_OCTETS = {
+    "worker-aws-2": 22,
+    **dict.fromkeys(sites.control_plane(3), 11),
+    **{worker: 21 for worker in sites.WORKERS if worker.endswith("-1")},
+    **dict.fromkeys(sites.CLIENT_SITES, 41),
+    "minio": 31,
+}
+
+
+def home(site: str, slot: int) -> str:
+    """Return a site's address."""
+    return f"10.{slots.CLOUD_OCTETS[sites.cloud(site)]}.{slot}.{_LAST_OCTETS[site]}"
+
+
+def homes(slot: int) -> dict[str, str]:
+    return {site: home(site, slot) for site in _LAST_OCTETS}
+
+
+def container(slot: int, site: str) -> str:
+    return f"crosswind-{slot}-{site}" if slot else site
+
+
+def environment(slot: int) -> dict[str, str]:
+    """Return the variables that differ between slots: names, subnets and published ports. All others get
+    their defaults, whatever the user's environment says, since only a run's plan decides it."""
+    ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
+    tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", FILE.with_name(".env.example").read_text(), re.MULTILINE)
+    return {
+        **dict.fromkeys(tunables, ""),
+        "SUBNET": str(slot),
+        "OWNER": slots.OWNER,
+        "NAME_PREFIX": f"crosswind-{slot}-",
+        **dict.fromkeys(ports, "0"),  # any that is free
+    }
+
+
+def exec_command(container: str, argv: Sequence[str], *, user: str = "") -> list[str]:
+    """Return a command that runs in a container with our stdin and stdout."""
+    return ["docker", "exec", "-i", *(["-u", user] if user else []), container, *argv]
+
+
+def check_checkout() -> None:
+    """Raise ClusterError in an installed package, which has no compose files."""
+    if not FILE.exists():
+        raise ClusterError(
+            "the installed package has no images or compose files; run this from a checkout of Crosswind"
+        )
+
+
+def check_images() -> None:
+    """Raise ClusterError unless the images were built from the sources that are here now: with older ones, a
+    run would test another version of the system."""
+    asked = subprocess.run(
+        [sys.executable, "-m", "compose.commands", "current"],
+        cwd=FILE.parents[1],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if asked.returncode != 0:
+        raise ClusterError(
+            asked.stderr.strip() or "cannot find out whether the images are current; run `make build`"
+        )
+
+
+def on_disks(disks: Mapping[str, Path], into: Path) -> Path:
+    """Write a file that puts the log of each node into this directory, and not its event log. Return the file."""
+    nodes = {
+        node: {
+            "environment": {"DATA_DIR": "/data/disk", "EVENT_DIR": "/data"},
+            "volumes": [
+                {
+                    "type": "bind",
+                    "source": str(directory),
+                    "target": "/data/disk",
+                    "bind": {"create_host_path": False},
+                }
+            ],
+        }
+        for node, directory in disks.items()
+    }
+    file = into / "disks.json"
+    file.write_text(json.dumps({"services": nodes}))
+    return file
+
+
+async def create(project: str, env: Mapping[str, str], *, realtime: bool, more: Sequence[Path] = ()) -> None:
+    """Create the project's containers, networks and volumes, without starting them. Raises ClusterError.
+
+    realtime: the engine lets the gateway use real-time scheduling. more: further compose files
+    Ignores the user's .env.
+    """
+    files = [FILE, *([REALTIME] if realtime else []), *more]
+    options = ["--env-file", os.devnull, "--profile", "harness"]
+    await run(files, [*options, "-p", project, "create"], env)
+
+
+async def add_clients(project: str) -> None:
+    """Create the clients' container in an existing project, with the user's .env, without starting it."""
+    await run([FILE], ["--profile", "harness", "-p", project, "create", "--no-recreate", CLIENTS], {})
+
+
+def command(files: Sequence[Path], arguments: Sequence[str]) -> list[str]:
+    """Return a command of Docker Compose. Raises ClusterError if this machine has none."""
+    if shutil.which("docker") is None:
+        raise ClusterError("the command docker is missing: install Docker with Compose v2")
+    return ["docker", "compose", *(word for file in files for word in ("-f", str(file))), *arguments]
+
+
+async def run(
+    files: Sequence[Path],
+    arguments: Sequence[str],
+    env: Mapping[str, str],
+    within_s: float | None = None,
+) -> None:
+    within_s = within_s or ANSWERS_WITHIN_S
+    process = await asyncio.create_subprocess_exec(
+        *command(files, arguments),
+        env={**os.environ, **env},
+        stdin=asyncio.subprocess.DEVNULL,
+        stdout=asyncio.subprocess.DEVNULL,
+        stderr=asyncio.subprocess.PIPE,
+    )
+    try:
+        async with asyncio.timeout(within_s):
+            _, errors = await process.communicate()
+    except TimeoutError:
+        raise ClusterError(
+            f"`docker compose {' '.join(arguments)}` did not end within {within_s:g} s; if"
+            " `docker info` does not answer, restart the engine"
+        ) from None
+    finally:
+        if process.returncode is None:  # it would go on creating what its caller now removes
+            process.kill()
+            await process.wait()
+    if process.returncode != 0:
+        raise ClusterError(f"`docker compose {' '.join(arguments)}` failed: {reason(errors)}")
+
+
+def reason(errors: bytes) -> str:
+    """Return the line in which a command says why it failed."""
+    lines = errors.decode("utf-8", "replace").strip().splitlines()
+    return lines[-1] if lines else "it gave no reason"

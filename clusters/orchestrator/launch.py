@@ -1,0 +1,78 @@
+"""The commands and environments of nodes and workers."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import sites
+from crosswind.system.orchestrator.settings import SettingError
+from crosswind.system.orchestrator.tls import Tls, tls_from_env
+
+# Variables that processes of a local cluster must not inherit: web proxies, and accounts of real clouds.
+_NOT_OURS = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "aws_")
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """The addresses of a process. book: "id=ip:port,…" of the control plane, for connections from there."""
+
+    grpc: str
+    http: str
+    book: str
+    directory: Path
+
+
+def worker_command() -> list[str]:
+    return [sys.executable, "-m", "crosswind.system.orchestrator.worker"]
+
+
+def node_command(mutant: str | None) -> list[str]:
+    if mutant is not None:
+        return [sys.executable, "-m", "crosswind.system.orchestrator.mutants", mutant]
+    return [sys.executable, "-m", "crosswind.system.orchestrator.control_plane"]
+
+
+def worker_environment(name: str, cluster_id: str, seed: int, place: Place) -> dict[str, str]:
+    return {
+        "WORKER_ID": name,
+        "CLUSTER_ID": cluster_id,
+        "CLOUD": sites.cloud(name),
+        "LISTEN_ADDR": place.grpc,
+        "HTTP_ADDR": place.http,
+        "ADVERTISE_ADDR": place.grpc,
+        "ORCHESTRATOR_ADDR": place.book,
+        "WORKER_SEED": str(seed),
+    }
+
+
+def node_environment(name: str, cluster_id: str, seed: int, place: Place) -> dict[str, str]:
+    return {
+        "NODE_ID": name,
+        "CLUSTER_ID": cluster_id,
+        "PEERS": place.book,
+        "LISTEN_ADDR": place.grpc,
+        "HTTP_ADDR": place.http,
+        "DATA_DIR": str(place.directory),
+        "RAFT_SEED": str(seed),
+    }
+
+
+def inherited_environment() -> Mapping[str, str]:
+    """Return our environment for nodes: without proxies and AWS accounts, and Python logs without delay."""
+    kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
+    if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
+        kept["TLS_DIR"] = str(Path(directory).absolute())
+    return {**kept, "PYTHONUNBUFFERED": "1"}
+
+
+def client_tls(env: Mapping[str, str]) -> Tls | None:
+    """Return our clients' credentials if nodes with these variables need them. Raises ClusterError."""
+    try:
+        return tls_from_env({**os.environ, **env}, "client")
+    except SettingError as error:
+        raise ClusterError(str(error)) from None

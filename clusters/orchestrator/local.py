@@ -1,0 +1,335 @@
+"""The local cluster: real processes on loopback addresses, with real gRPC and fsync, connected by links
+that can be cut.
+
+Needs no root and no containers. A supervisor process owns the links and the processes (supervisor.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.disks.of_nodes import Disks
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.machine.supervisor_client import last_lines, python_env
+from crosswind.clusters.orchestrator import launch, node_files, object_store, sites
+from crosswind.clusters.orchestrator.launch import Place
+from crosswind.clusters.orchestrator.observer import Observed, Observer
+from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.proxies.links import CutKind
+from crosswind.system.orchestrator.client import Client, Service
+from crosswind.system.orchestrator.object_client import ObjectClient
+
+Facts = dict[str, Any]
+
+START_TIMEOUT_S = 40.0
+
+
+class LocalCluster(Observed, Supervised):
+    """A cluster of `nodes` (1, 3 or 5) control-plane nodes and, with `workers`, four workers, in three
+    clouds.
+
+    cross_cloud_ms: delay between clouds, one way; links within a cloud add none
+    delays_ms:      {(site, site): delay one way} for ordered pairs with another delay
+    data_dir:       the nodes' data, in one directory each; it stays when the cluster has stopped
+    mutant:         the planted bug with which the control plane starts (system/orchestrator/mutants)
+    store:          also start an object store, the service minio, which workers reach through links
+    disks:          whether the logs of the control plane are on disks that can lose power (disks/), for the faults
+        that need it
+    env:            further environment variables of every process. With TLS_DIR, here or in our own environment,
+                    connections are encrypted; then links cannot tell messages from other bytes
+
+    starts: {node: number of boots}
+    exits:  {"node", "time_ns", "code", "why"} of processes that ended although nothing had asked them to
+
+    The methods for faults return the facts of nemesis/nemesis.py. They also take names of workers and
+    services.
+    """
+
+    name = "local"
+    node_counts = (1, 3, 5)
+    # Of one with a store.
+    capabilities = Supervised.capabilities | {"cut-messages", "elections", object_store.NAME}
+    homes = sites.HOMES
+
+    def __init__(
+        self,
+        seed: int,
+        *,
+        nodes: int = 3,
+        workers: bool = True,
+        cross_cloud_ms: float = 25.0,
+        delays_ms: Mapping[Pair, float] | None = None,
+        data_dir: Path,
+        mutant: str | None = None,
+        store: bool = False,
+        disks: bool = False,
+        env: Mapping[str, str] | None = None,
+    ) -> None:
+        self.nodes = sites.control_plane(nodes)
+        self.workers = sites.WORKERS if workers else ()
+        self.services = tuple(sites.HOMES) if store else ()
+        self.capabilities = type(self).capabilities - frozenset(sites.HOMES) | frozenset(self.services)
+        self.client_sites = sites.CLIENT_SITES
+        self.cluster_id = f"local-{seed}"
+        self.starts: dict[str, int] = {}
+        self.exits: list[Facts] = []
+        self._seed = seed
+        self._dials = sites.dials(self.nodes, self.workers, self.services)
+        self._delays_ms = dict.fromkeys(sites.cross_cloud(self._dials), cross_cloud_ms) | dict(
+            delays_ms or {}
+        )
+        self._data_dir = data_dir.absolute()
+        self._mutant = mutant
+        self._env = dict(env or {})
+        self._disks = Disks() if disks else None
+        self._tls = launch.client_tls(self._env)
+        if self._tls is not None:
+            self.capabilities -= {"cut-messages", "hold"}
+        self._observer: Observer | None = None
+        self._block = 0
+        self._grpc: dict[str, str] = {}
+        self._http: dict[str, str] = {}
+        self._links: dict[Pair, str] = {}
+
+    clock = HostClock
+
+    @staticmethod
+    def check() -> None:
+        """Raise ClusterError if this process may not open enough files, or has no certificates in TLS_DIR."""
+        host.check_limits()
+        launch.client_tls({})
+
+    # Starting and stopping.
+
+    async def start(self) -> None:
+        """Return when every control-plane node serves and the store has its bucket. Raises ClusterError
+        with the name and the last log lines of a node that does not, after stopping everything."""
+        try:
+            await self._open()
+            await self._ask("measure", path=str(self._data_dir / host.LAG))
+            names = [*self.nodes, *self.workers, *self.services]
+            await self._start_all(names, until_serving=[*self.nodes, *self.services])
+            for service in self.services:
+                await asyncio.to_thread(object_store.make_bucket, self._grpc[service])
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def stop(self) -> None:
+        """End every process and close every link. Idempotent."""
+        observer, self._observer = self._observer, None
+        supervision, self._supervision = self._supervision, None
+        if observer is not None:
+            await observer.close()
+        if supervision is not None:
+            await supervision.close()
+        if self._disks:
+            await self._disks.unmount()
+
+    async def save_logs(self, into: Path) -> None:
+        """Copy the nodes' files to into/<node>/ (stdout.log, stderr.log, wal.jsonl, events-*.jsonl, and
+        metrics.prom if the node answers), and write into/lag.jsonl and into/exits.jsonl.
+
+        All nodes are paused meanwhile. Otherwise a node could commit entries that are missing in the copies
+        of other nodes' logs, and a correct system would look guilty.
+        """
+        if self._supervision is not None and self._failure.done():
+            return  # nodes that ended at different times would make a correct system look guilty
+        nodes = [*self.nodes, *self.workers]
+        metrics = dict(zip(nodes, await asyncio.gather(*map(self.metrics, nodes)), strict=True))
+        names = [*nodes, *self.services]
+        still = [name for name in names if name in self.starts] if self._supervision else []
+        with contextlib.suppress(ClusterError):  # if the supervisor has ended, so have all nodes
+            await self._ask("pause", names=still)
+        try:
+            for name in names:
+                await asyncio.to_thread(
+                    node_files.save_node, self._directory(name), into / name, metrics.get(name)
+                )
+                if self._disks and name in self.nodes:
+                    await self._disks.copy(name, node_files.LOG, into / name)
+        finally:
+            with contextlib.suppress(ClusterError):
+                await self._ask("resume", names=still)
+        host.save_records(self._data_dir, into, self.exits)
+
+    # Addresses and state.
+
+    def addresses(self, site: str) -> dict[str, str]:
+        """Return {control-plane node: "ip:port"} for connections from a site, through its links."""
+        return self._dialled(site, self.nodes)
+
+    def client(
+        self,
+        site: str,
+        *,
+        client_id: str,
+        pinned: str | None = None,
+        retry: bool = False,
+        service: Service = "control-plane",
+    ) -> Client | ObjectClient:
+        """Return a client at this site. retry: ignored for workers, which have no sessions."""
+        if service == "workers":
+            workers = self.worker_addresses(site)
+            return ObjectClient(
+                workers, cluster_id=self.cluster_id, client_id=client_id, pinned=pinned, tls=self._tls
+            )
+        return Client(
+            self.addresses(site),
+            cluster_id=self.cluster_id,
+            client_id=client_id,
+            pinned=pinned,
+            retry=retry,
+            tls=self._tls,
+        )
+
+    def worker_addresses(self, site: str) -> dict[str, str]:
+        """Return {worker: "ip:port"} for connections from a site."""
+        return self._dialled(site, self.workers)
+
+    def grpc_address(self, node: str) -> str:
+        """Return the node's own address, without links: for observation only."""
+        return self._grpc[node]
+
+    def http_address(self, node: str) -> str:
+        return self._http[node]
+
+    def _look(self) -> Observer | None:
+        return self._observer
+
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+        """Raises ClusterError for messages over encrypted connections."""
+        if kind == "messages" and self._tls is not None:
+            raise ClusterError("with TLS_DIR set, links cannot see messages, so only packets can be cut")
+        return await super().cut(links, kind)
+
+    async def link_evidence(self, links: Sequence[Pair]) -> Facts:
+        """Return the facts of `cut`, up to now."""
+        return await self._ask("evidence", links=list(links))
+
+    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+        return await self._start_all(nodes, until_serving=nodes)
+
+    # Inside.
+
+    async def _open(self) -> None:
+        await self._supervise()
+        book = await self._ask(
+            "open",
+            nodes=[*self.nodes, *self.workers],
+            stores=list(self.services),
+            dials=self._dials,
+            delays_s=[[a, b, delay_ms / 1e3] for (a, b), delay_ms in self._delays_ms.items()],
+            seed=self._seed,
+        )
+        self._block, self._grpc, self._http = book["block"], book["grpc"], book["http"]
+        self._links = {(a, b): address for a, b, address in book["links"]}
+        self._observer = Observer(self.cluster_id, self._grpc, self._http, self._tls)
+        if self._disks:
+            await self._disks.mount({name: self._directory(name) / "disk" for name in self.nodes})
+
+    async def _start_node(self, name: str) -> Facts:
+        if name in self.workers:
+            env = launch.worker_environment(name, self.cluster_id, self._seed, self._place(name))
+            for service in self.services:
+                env |= object_store.worker_environment(self._links[name, service])
+            facts = await self._spawn(name, self.worker_command(), env)
+        elif name in self.services:
+            facts = await self._spawn(
+                name, self.store_command(), object_store.environment(self._directory(name))
+            )
+        else:
+            env = launch.node_environment(name, self.cluster_id, self._seed, self._place(name))
+            command = self.node_command()
+            if self._disks:
+                env |= {
+                    "DATA_DIR": str(self._directory(name) / "disk"),
+                    "EVENT_DIR": str(self._directory(name)),
+                }
+                command = await self._disks.command(name, command)
+            facts = await self._spawn(name, command, env)
+        if facts["pid"] != facts["was_pid"]:
+            self.starts[name] = self.starts.get(name, 0) + 1
+        return facts
+
+    async def _spawn(self, name: str, argv: Sequence[str], own: Mapping[str, str]) -> Facts:
+        env = {**python_env(launch.inherited_environment()), **own, **self._env}
+        directory = str(self._directory(name))
+        return await self._ask("spawn", name=name, argv=argv, env=env, directory=directory)
+
+    def _place(self, name: str) -> Place:
+        book = ",".join(f"{node}={address}" for node, address in self.addresses(name).items())
+        return Place(self._grpc[name], self._http[name], book, self._directory(name))
+
+    # The command of each process. Tests override these.
+
+    def node_command(self) -> list[str]:
+        return launch.node_command(self._mutant)
+
+    def worker_command(self) -> list[str]:
+        return launch.worker_command()
+
+    def store_command(self) -> list[str]:
+        return object_store.command(
+            self._grpc[object_store.NAME], self._block, self._directory(object_store.NAME)
+        )
+
+    async def _start_all(self, names: Sequence[str], *, until_serving: Sequence[str]) -> Facts:
+        """Start processes and wait until some of them serve. Raises ClusterError if one of `names` ends
+        before."""
+        ended, deadline_s = len(self.exits), time.monotonic() + START_TIMEOUT_S
+        started = await asyncio.gather(*map(self._start_node, names))
+        await asyncio.gather(
+            *(self._until_one_serves(name, names, ended, deadline_s) for name in until_serving)
+        )
+        return dict(zip(names, started, strict=True))
+
+    async def _until_one_serves(
+        self, name: str, started: Sequence[str], ended: int, deadline_s: float
+    ) -> None:
+        """Wait until `name` serves. Raises ClusterError if one of `started` ends, or time is up.
+
+        ended: the number of exits before the start; earlier exits do not count
+        """
+        while not await self._serves(name):
+            self._expect_no_failure()
+            for facts in self.exits[ended:]:
+                if facts["node"] in started:
+                    code, node = facts["code"], facts["node"]
+                    raise ClusterError(
+                        f"{node} ended with code {code} while starting{self._last_words(node)}"
+                    )
+            if time.monotonic() > deadline_s:
+                raise ClusterError(
+                    f"{name} did not answer within {START_TIMEOUT_S:g} s{self._last_words(name)}"
+                )
+
+    async def _serves(self, name: str) -> bool:
+        """Return whether a process serves, after a short wait."""
+        if name not in self.services:
+            return bool(self._observer and await self._observer.serving(name, timeout_s=0.5))
+        serving = await asyncio.to_thread(object_store.serves, self._grpc[name])
+        if not serving:  # the connection may have been refused at once
+            await asyncio.sleep(0.05)
+        return serving
+
+    def _last_words(self, name: str) -> str:
+        directory = self._directory(name)
+        return last_lines(directory / "stdout.log", directory / "stderr.log")
+
+    def _dialled(self, site: str, names: Sequence[str]) -> dict[str, str]:
+        dialled = {node: self._links[site, node] for node in names if (site, node) in self._links}
+        if not dialled and names not in ((), (site,)):
+            raise ClusterError(f"there is no site {site}, or the cluster has not been started")
+        return dialled
+
+    def _directory(self, name: str) -> Path:
+        return self._data_dir / name

@@ -1,0 +1,141 @@
+"""Asks nodes for their health, status and workers, directly and not through links."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Mapping
+from typing import Any, Protocol
+
+import grpc
+from grpc_health.v1 import health_pb2, health_pb2_grpc
+
+from crosswind.clusters import elections
+from crosswind.clusters.orchestrator import sites
+from crosswind.system.orchestrator.pb import orchestrator_pb2, orchestrator_pb2_grpc
+from crosswind.system.orchestrator.tls import Tls, connect
+
+STATUS_TIMEOUT_S = 0.3
+HTTP_TIMEOUT_S = 1.0
+
+
+class Look(Protocol):
+    """Can ask a node for its status, and over HTTP: Observer, or RemoteObserver."""
+
+    async def status(self, node: str) -> dict[str, Any] | None: ...
+    async def get(self, node: str, path: str) -> tuple[int, bytes] | None: ...
+
+
+class Observer:
+    """Observes nodes. Addresses are {node: "ip:port"}. Keeps connections open until `close`."""
+
+    def __init__(
+        self,
+        cluster_id: str,
+        grpc_addresses: Mapping[str, str],
+        http_addresses: Mapping[str, str],
+        tls: Tls | None = None,
+    ) -> None:
+        self._cluster_id = cluster_id
+        self._http = http_addresses
+        self._channels = {
+            node: connect(address, "worker" if node in sites.WORKERS else "control-plane", tls)
+            for node, address in grpc_addresses.items()
+        }
+        import aiohttp  # slow to import, and every pytest session with Crosswind imports this module
+
+        self._session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=HTTP_TIMEOUT_S))
+
+    async def close(self) -> None:
+        await self._session.close()
+        await asyncio.gather(*(channel.close() for channel in self._channels.values()))
+
+    async def serving(self, node: str, timeout_s: float) -> bool:
+        """Return whether the node's gRPC health service answers SERVING in time."""
+        health: Any = health_pb2_grpc.HealthStub(self._channels[node])
+        try:
+            answer = await health.Check(
+                health_pb2.HealthCheckRequest(), timeout=timeout_s, wait_for_ready=True
+            )
+        except grpc.aio.AioRpcError:
+            return False
+        return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
+
+    async def status(self, node: str) -> dict[str, Any] | None:
+        """Return {node, boot, term, role, leader, commit_index, applied_index, last_log_index}, or None
+        without an answer within 0.3 s."""
+        channel = self._channels[node]
+        stub: Any = orchestrator_pb2_grpc.OrchestratorServiceStub(channel)  # type: ignore[no-untyped-call]
+        request = orchestrator_pb2.StatusRequest(cluster_id=self._cluster_id)
+        try:
+            answer = await stub.Status(request, timeout=STATUS_TIMEOUT_S)
+        except grpc.aio.AioRpcError:
+            return None
+        return {
+            "node": answer.node_id,
+            "boot": answer.boot,
+            "term": answer.term,
+            "role": answer.role,
+            "leader": answer.leader_id or None,
+            "commit_index": answer.commit_index,
+            "applied_index": answer.applied_index,
+            "last_log_index": answer.last_log_index,
+        }
+
+    async def get(self, node: str, path: str) -> tuple[int, bytes] | None:
+        """Return (status, body) of an HTTP GET, or None if there was no answer."""
+        import aiohttp
+
+        try:
+            async with self._session.get(f"http://{self._http[node]}{path}") as answer:
+                return answer.status, await answer.read()
+        except (aiohttp.ClientError, TimeoutError, OSError):
+            return None
+
+
+class Observed:
+    """The methods with which a cluster asks its nodes for their state. Without an observer, none answers."""
+
+    nodes: tuple[str, ...]
+
+    def _look(self) -> Look | None:
+        raise NotImplementedError
+
+    async def status(self, node: str) -> dict[str, Any] | None:
+        """Return the node's status (Observer.status), or None without an answer."""
+        look = self._look()
+        return await look.status(node) if look else None
+
+    async def statuses(self) -> dict[str, dict[str, Any]]:
+        """Return the status of each node that answers."""
+        answers = await asyncio.gather(*map(self.status, self.nodes))
+        return {node: answer for node, answer in zip(self.nodes, answers, strict=True) if answer is not None}
+
+    async def leader(self) -> str | None:
+        """Return the node that claims to lead the highest term."""
+        return leader(await self.statuses())
+
+    async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
+        """Return (leader, term) once a node leads in a later term than that; None if none does in time."""
+        return await elections.elected(self.statuses, after_term, within_s)
+
+    async def worker_states(self) -> dict[str, Any] | None:
+        """Return {"node": the leader, "workers": {id: status}} from the leader's /cluster-state."""
+        look, leads = self._look(), await self.leader()
+        answer = await look.get(leads, "/cluster-state") if look and leads else None
+        if answer is None or answer[0] != 200:
+            return None
+        return {"node": leads, "workers": {view["id"]: view["status"] for view in json.loads(answer[1])}}
+
+    async def metrics(self, name: str) -> bytes | None:
+        """Return a node's metrics in Prometheus format, or None without an answer."""
+        look = self._look()
+        answer = await look.get(name, "/metrics") if look else None
+        return answer[1] if answer and answer[0] == 200 else None
+
+
+def leader(answers: Mapping[str, dict[str, Any]]) -> str | None:
+    """Return the node that claims to lead the highest term."""
+    leaders = [answer for answer in answers.values() if answer["role"] == "leader"]
+    best = max(leaders, key=lambda answer: int(answer["term"]), default=None)
+    return str(best["node"]) if best else None

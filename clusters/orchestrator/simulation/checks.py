@@ -1,0 +1,313 @@
+"""Everything that is checked at the steps of one simulated node."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Protocol
+
+from crosswind.clusters.orchestrator.simulation.claims import Claims
+from crosswind.clusters.orchestrator.simulation.duties import SECOND_NS, Duties
+from crosswind.clusters.orchestrator.simulation.handling import Handling
+from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
+from crosswind.clusters.orchestrator.simulation.probes import Probes
+from crosswind.system.orchestrator.control_plane.replica import NotLeader, Outcome, ReadDone, ReadOutcome
+from crosswind.system.orchestrator.pb.orchestrator_pb2 import (
+    AppendResponse,
+    CompareAndSetResponse,
+    PutResponse,
+    ReadResponse,
+)
+from crosswind.system.orchestrator.pb.worker_pb2 import HeartbeatResponse
+from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
+from crosswind.system.orchestrator.raft.messages import AppendEntriesReply, Message, RequestVoteReply
+from crosswind.system.orchestrator.raft.records import Record, Snapshot
+from crosswind.system.orchestrator.raft.roles import State
+
+if TYPE_CHECKING:
+    from crosswind.clusters.orchestrator.simulation.node import SimNode
+
+# The most requests, messages and the like that a node may remember when a run ends. A run has about a hundred.
+MOST_HELD = 40
+
+
+class Watching(Protocol):
+    """The observer of everything that happens inside (checkers.raft.inside.Watchdog)."""
+
+    def note(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None: ...
+    def durable(self, node: str, time_ns: int, records: Sequence[Record]) -> None: ...
+    def saved(self, node: str, time_ns: int, index: int, data: bytes) -> None: ...
+    def sends_vote(self, node: str, time_ns: int, term: int, candidate: str) -> None: ...
+    def sends_match(self, node: str, time_ns: int, term: int, index: int, entry_term: int | None) -> None: ...
+    def waits(self, node: str, time_ns: int, timeout_ns: int) -> None: ...
+    def supports(self, node: str, term: int, candidate: str) -> None: ...
+    def asks_for_votes(self, term: int, candidate: str) -> None: ...
+    def stands_at(self, node: str, time_ns: int, index: int, term: int, digest: str, data: bytes) -> None: ...
+    def still_owes(self, node: str, time_ns: int, asked_ns: int) -> None: ...
+    def lives_on(
+        self,
+        node: str,
+        time_ns: int,
+        apply: Callable[[int, str, str], tuple[str, dict[str, Any]]],
+        restored: Callable[[], bytes],
+    ) -> None: ...
+    def recovers(self, node: str, unsynced: Sequence[Record]) -> None: ...
+    @property
+    def told(self) -> int: ...
+    def shows(
+        self, node: str, time_ns: int, key: str, index: int, seen: tuple[str | None, tuple[str, ...]]
+    ) -> None: ...
+    def acknowledges(
+        self, node: str, time_ns: int, client: str, sequence: int, answer: dict[str, Any]
+    ) -> None: ...
+    def died(self, node: str, time_ns: int, why: str) -> None: ...
+    def asked(self, time_ns: int) -> None: ...
+    def answered(self) -> None: ...
+    @property
+    def committed(self) -> int: ...
+    def is_deposed(self, node: str) -> bool: ...
+    def has_read(self, node: str, time_ns: int, applied_index: int, committed: int) -> None: ...
+    def calm(self, since_ns: int, now_ns: int, healthy: int, bound_ns: int) -> None: ...
+    def holds(self, node: str, index: int, term: int) -> bool: ...
+    def leader_of(self, term: int) -> str | None: ...
+    def tells(self, node: str, term: int, last_index: int, applied_index: int) -> str: ...
+    def object(self, kind: str, message: str, time_ns: int, node: str = "") -> None: ...
+
+
+class Checks:
+    """The checks of one node. It calls them at its steps; `watching` collects the violations.
+
+    claims.py:   what it says of its log
+    duties.py:   what the node must do by itself
+    handling.py: what a message may change, and what it promises
+    probes.py:   the node's reads, votes and elections
+    """
+
+    def __init__(self, node: SimNode, watching: Watching, knobs: Knobs) -> None:
+        self._node = node
+        self._watching = watching
+        self._knobs = knobs
+        self._probes = Probes(node, watching, knobs.election_ms, self.has_read)
+        self._handling = Handling(node, watching, knobs.election_ms[0] * MS)
+        self._begin_anew()
+        # Whether the event log has lines that it has not passed on.
+        self._holds_back = False
+        self._deposed_ns = -SECOND_NS
+
+    def object(self, kind: str, message: str) -> None:
+        """Report a violation."""
+        self._watching.object(kind, message, self._now_ns, self._node.name)
+
+    @property
+    def _now_ns(self) -> int:
+        return self._node.loop.now_ns
+
+    # Starting and stopping.
+
+    def _begin_anew(self) -> None:
+        self._duties = Duties(self._node, self._watching, self._knobs.election_ms)
+        self._claims = Claims(self._node, self._watching)
+
+    def starts(self) -> None:
+        """The node has read its files back."""
+        self._begin_anew()
+        self._watching.recovers(self._node.name, self._node.disk.unsynced)
+
+    def resumed(self) -> None:
+        """The node continues after a pause."""
+        self._probes.resumed()
+        self._duties.resumed()
+
+    def died(self, error: BaseException) -> None:
+        self._watching.died(self._node.name, self._now_ns, f"{type(error).__name__}: {error}")
+
+    def closes(self, asked_ns: int | None) -> None:
+        """Check the state in which the node ends the run. asked_ns: when the oldest unanswered request arrived"""
+        node, replica = self._node, self._node.replica
+        if replica is None:
+            return
+        state = Snapshot(replica.applied_index, replica.applied_term, replica.machine.freeze()())
+        self._watching.stands_at(node.name, self._now_ns, state.index, state.term, state.digest, state.data)
+        if node.paused or node.loop.is_halted:
+            return
+        # It was a whole run, so hardly anything is pending.
+        snapshot = replica.node.snapshot
+        since = replica.applied_index - (snapshot.index if snapshot else 0)
+        if since >= self._knobs.snapshot_entries and not node.disk.saves:
+            due = f"one is due after {self._knobs.snapshot_entries}"
+            self.object("log-grows", f"has applied {since} entries since its last snapshot; {due}")
+        for of in (replica, replica.node):
+            for name, held in vars(of).items():
+                if isinstance(held, (list, dict, set, deque)) and len(held) > MOST_HELD:
+                    what = f"{len(held)} items in {type(of).__name__}.{name}"
+                    self.object("memory-leak", f"still holds {what} when hardly anything is pending")
+        if asked_ns is not None:
+            self._watching.still_owes(node.name, self._now_ns, asked_ns)
+
+    def lives_on(self) -> None:
+        """Let a copy of the state machine go on after the end of the run, to check what a run is too short for."""
+        replica = self._node.replica
+        assert replica is not None
+        machine = replica.machine.restored(replica.machine.freeze()())
+
+        def apply(index: int, kind: str, command: str) -> tuple[str, dict[str, Any]]:
+            applied = machine.apply(LogEntry(index, replica.applied_term, EntryKind(kind), command.encode()))
+            return applied.outcome, applied.result
+
+        def restored() -> bytes:
+            return machine.restored(machine.freeze()()).freeze()()
+
+        self._watching.lives_on(self._node.name, self._now_ns, apply, restored)
+
+    # Messages, time and roles.
+
+    def begins(self, src: str, message: Message) -> None:
+        """The node is about to handle a message."""
+        self._probes.heard(src, message)
+        self._handling.begins(src, message)
+        self._duties.begins(src, message)
+        self._claims.begins(src, message)
+
+    def ends(self, src: str, message: Message) -> None:
+        """The node has handled the message."""
+        self._claims.ends(src, message)
+        self._handling.ends(src, message)
+        self._duties.ends(src, message)
+
+    def sends(self, to: str, message: Message) -> None:
+        self._check_told("sent a message")
+        self._handling.sends(to, message)
+        self._duties.sends(to, message)
+        self._claims.sends(to, message)
+        if isinstance(message, AppendEntriesReply):
+            if message.success:
+                self._probes.acknowledges(message.term, message.match_index)
+        elif isinstance(message, RequestVoteReply) and not message.pre_vote:
+            (self._probes.votes if message.vote_granted else self._probes.refuses)(message.term, to)
+
+    def timer_fired(self) -> None:
+        """The timer has fired, and the replica is flushed."""
+        self._probes.timer_fired()
+        self._duties.timer_fired()
+        self._claims.timer_fired()
+
+    def looks(self) -> None:
+        """Check now and then what the node has not done, and what it tells others."""
+        self._duties.looks()
+        replica = self._node.replica
+        if replica is not None and not self._node.paused:
+            said = replica.status()
+            leads = said.role is State.LEADER
+            at = said.term, said.last_log_index, said.commit_index
+            if problem := self._watching.tells(self._node.name, *at):
+                self.object("status-differs", f"tells others {problem}")
+            elif leads != (self._node.led_since_ns is not None):
+                self.object(
+                    "status-differs", f"tells others that it is the {said.role.value}; its event log differs"
+                )
+
+    def did(self) -> None:
+        """The node has handled an input and is flushed."""
+        replica = self._node.replica
+        if replica is None:
+            return
+        late = [index for index, read in replica._confirmed_reads if read in replica._reads]
+        if late and min(late) <= replica.applied_index:
+            said = f"though it has applied entry {min(late)}, for which the read waits, and a majority has confirmed it"
+            self.object("unanswered", f"does not answer a read, {said}")
+
+    def writes(self, event: str, fields: dict[str, Any]) -> None:
+        """The node writes a line of its event log."""
+        self._holds_back = True
+        self._watching.note(self._node.name, self._now_ns, event, fields)
+        if event == "role":
+            self._probes.changed_role(fields["role"])
+            if fields["from"] == "leader":
+                self._deposed_ns = self._now_ns
+
+    def flushed(self) -> None:
+        """The event log has passed on its lines."""
+        self._holds_back = False
+
+    def _check_told(self, deed: str) -> None:
+        if self._holds_back:
+            self.object("untold", f"{deed} before its event log had the lines that explain it")
+
+    # The disk.
+
+    def durable(self, records: Sequence[Record]) -> None:
+        self._watching.durable(self._node.name, self._now_ns, records)
+
+    def named(self) -> None:
+        """A new snapshot has got its name, beside the old log."""
+        if problem := self._node.disk.restart_problem():
+            message = f"would not survive a kill right after it saved a snapshot: {problem}"
+            self.object("bad-restart", message)
+
+    def saved(self, snapshot: Snapshot) -> None:
+        """A snapshot is durable."""
+        self._watching.saved(self._node.name, self._now_ns, snapshot.index, snapshot.data)
+
+    def took_snapshot(self) -> None:
+        """The node has heard that its snapshot is durable."""
+        self._duties.saved()
+
+    # Clients.
+
+    @property
+    def committed(self) -> int:
+        """The last entry that any node has committed."""
+        return self._watching.committed
+
+    def answered(self) -> None:
+        """A request has got an answer, or will never get one."""
+        self._watching.answered()
+
+    def decides(self, outcome: Outcome | ReadOutcome, was_appended: bool) -> None:
+        """The replica has the outcome of a request. was_appended: whether it is in the log"""
+        self._check_told("answered a client")
+        replica = self._node.replica
+        assert replica is not None
+        if isinstance(outcome, ReadDone) and outcome.applied_index != replica.applied_index:
+            has = f"it has applied {replica.applied_index}"
+            self.object(
+                "wrong-answer", f"says that a read shows the state after entry {outcome.applied_index}; {has}"
+            )
+        elif isinstance(outcome, NotLeader):
+            if was_appended:
+                said = "answered that a command had no effect, though it is in its log and may still be committed"
+                self.object("wrong-answer", said)
+            term = replica.node.current_term
+            leader = self._watching.leader_of(term)
+            if leader and outcome.leader_id not in (None, leader):
+                self.object(
+                    "wrong-answer", f"names {outcome.leader_id} as the leader of term {term}; it is {leader}"
+                )
+
+    def answers(self, request: Any, response: Any, asked_ns: int, committed: int) -> None:
+        """Check the answer to a client against the entries that nodes have applied.
+        committed: the last committed entry when the request arrived"""
+        self.answered()
+        name, now_ns = self._node.name, self._now_ns
+        if isinstance(response, ReadResponse):
+            value = response.value if response.HasField("value") else None
+            seen = value, tuple(response.items)
+            self._watching.shows(name, now_ns, request.key, response.applied_index, seen)
+            self.has_read(asked_ns, response.applied_index, committed)
+        elif isinstance(response, (AppendResponse, PutResponse, CompareAndSetResponse)):
+            answer = {"index": response.index}
+            if isinstance(response, CompareAndSetResponse):
+                answer["swapped"] = response.swapped
+            command = request.command
+            self._watching.acknowledges(name, now_ns, command.client_id, command.sequence, answer)
+        elif isinstance(response, HeartbeatResponse) and not self._has_led_lately():
+            self.object("wrong-answer", "accepted a worker's heartbeat, though it does not lead")
+
+    def _has_led_lately(self) -> bool:
+        """Return whether the node leads, or did a moment ago: an answer may have waited meanwhile."""
+        return self._node.led_since_ns is not None or self._now_ns - self._deposed_ns < SECOND_NS
+
+    def has_read(self, asked_ns: int, applied_index: int, committed: int) -> None:
+        """Check a read when it is answered. committed: the last committed entry when it arrived"""
+        self._watching.has_read(self._node.name, self._now_ns, applied_index, committed)
+        self._handling.answers_read(asked_ns)

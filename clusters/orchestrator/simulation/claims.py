@@ -1,0 +1,167 @@
+"""Checks of what a simulated node says of its log: to the leader, to voters, and to itself."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from crosswind.system.orchestrator.raft.log import Log
+from crosswind.system.orchestrator.raft.messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    Message,
+    RequestVote,
+)
+from crosswind.system.orchestrator.raft.roles import Ballot
+
+if TYPE_CHECKING:
+    from crosswind.clusters.orchestrator.simulation.checks import Watching
+    from crosswind.clusters.orchestrator.simulation.node import SimNode
+    from crosswind.system.orchestrator.raft.node import RaftNode
+
+Hint = tuple[int, int]
+
+
+class Claims:
+    """The checks of one node, from one start to the next."""
+
+    def __init__(self, node: SimNode, watching: Watching) -> None:
+        self._node = node
+        self._watching = watching
+        # {(leader, term, previous entry): what is due: the last entry to acknowledge, or the hint of a refusal}
+        self._accepts: dict[tuple[str, int, int], list[int]] = {}
+        self._refuses: dict[tuple[str, int, int], list[Hint]] = {}
+        # Whether the message that is being handled must be accepted.
+        self._is_welcome = False
+        # The last ballot, and {(term, whether for pre-votes): the ends of the log when the node asked for votes}.
+        # The messages of a ballot may wait for the disk until the next one has begun.
+        self._ballot: Ballot | None = None
+        self._log_ends: dict[tuple[int, bool], list[tuple[int, int]]] = {}
+        # The last entry that the node took for durable, and its term.
+        self._durable: tuple[int, int | None] = 0, None
+
+    def begins(self, src: str, message: Message) -> None:
+        """Note a message before the node handles it."""
+        core = self._look_at_core()
+        if core is None or not isinstance(message, AppendEntries):
+            return
+        log, previous = core.log, message.prev_log_index
+        asked = src, max(message.term, core.current_term), previous
+        matches = previous < log.base_index or log.term_at(previous) == message.prev_log_term
+        self._is_welcome = matches and message.term >= core.current_term
+        if self._is_welcome:
+            last = previous + len(message.entries)
+            due = last if message.entries else min(last, core.durable_index)
+            self._accepts.setdefault(asked, []).append(due)
+        else:
+            self._refuses.setdefault(asked, []).append(_hint(log, previous))
+
+    def ends(self, src: str, message: Message) -> None:
+        """Check the log once the node has handled the message."""
+        core = self._look_at_core()
+        if core is None or not isinstance(message, AppendEntries) or not self._is_welcome:
+            return
+        for entry in message.entries:
+            if entry.index > core.log.base_index and core.log.term_at(entry.index) != entry.term:
+                self._object(
+                    "log-mismatch",
+                    f"accepted entry {entry.index} of term {entry.term} from {src}, but its log has"
+                    f" {_said(core.log, entry.index)} there (Raft, 5.3)",
+                )
+                return
+
+    def timer_fired(self) -> None:
+        """Note the log's end after a timer: the node may have begun an election."""
+        self._look_at_core()
+
+    def sends(self, to: str, message: Message) -> None:
+        """Check a message when it leaves the node."""
+        if self._look_at_core() is None:
+            return
+        if isinstance(message, RequestVote):
+            self._check_candidate(message)
+        elif isinstance(message, AppendEntriesReply):
+            (self._check_acknowledgement if message.success else self._check_refusal)(to, message)
+
+    def _look_at_core(self) -> RaftNode | None:
+        """Return the node's Raft core, after a look at its ballot and its disk; None if it is down."""
+        replica = self._node.replica
+        if replica is None:
+            return None
+        core = replica.node
+        if core.ballot is not None and core.ballot is not self._ballot:
+            self._ballot = core.ballot
+            log_ends = self._log_ends.setdefault((core.ballot.term, core.ballot.pre_vote), [])
+            log_ends.append((core.log.last_term, core.log.last_index))
+        index = core.durable_index
+        durable = index, core.log.term_at(index)
+        if durable != self._durable:
+            self._durable = durable
+            if (
+                index
+                and durable[1] is not None
+                and not self._watching.holds(self._node.name, index, durable[1])
+            ):
+                self._object(
+                    "entries-not-durable",
+                    f"takes entry {index} of term {durable[1]} for durable, which its disk does not hold",
+                )
+        return core
+
+    def _check_acknowledgement(self, leader: str, message: AppendEntriesReply) -> None:
+        """Check that a node acknowledges all that it has of the leader's entries."""
+        due = self._accepts.get((leader, message.term, message.prev_log_index), [])
+        fitting = [index for index in due if index <= message.match_index]
+        if fitting:
+            due.remove(max(fitting))
+        elif due:
+            self._object(
+                "false-claim",
+                f"acknowledged entries up to {message.match_index} to {leader}, though it has them up to {min(due)}",
+            )
+
+    def _check_refusal(self, leader: str, message: AppendEntriesReply) -> None:
+        """Check that a node refuses only what it must, and tells the leader where to go on."""
+        previous = message.prev_log_index
+        due = self._refuses.get((leader, message.term, previous), [])
+        hint = message.conflict_term, message.conflict_index
+        if not due:
+            self._object(
+                "append-refused",
+                f"refused what follows entry {previous} from {leader} in term {message.term}, though it has that"
+                " entry (Raft, 5.3)",
+            )
+        elif hint in due:
+            due.remove(hint)
+        else:
+            self._object(
+                "false-claim",
+                f"refused what follows entry {previous} from {leader}, and names entry {hint[1]} and term {hint[0]} as"
+                f" the place of the conflict; it is entry {due[0][1]} and term {due[0][0]} (Raft, 5.3)",
+            )
+
+    def _check_candidate(self, message: RequestVote) -> None:
+        """Check what a candidate says of its log."""
+        log_ends = self._log_ends.get((message.term, message.pre_vote), [])
+        said_term, said_index = message.last_log_term, message.last_log_index
+        if log_ends and (said_term, said_index) not in log_ends:
+            term, index = log_ends[-1]
+            self._object(
+                "false-claim",
+                f"asks for votes in term {message.term} with a log up to entry {said_index} of term {said_term},"
+                f" but its log ends with entry {index} of term {term} (Raft, 5.4.1)",
+            )
+
+    def _object(self, kind: str, message: str) -> None:
+        self._watching.object(kind, message, self._node.loop.now_ns, self._node.name)
+
+
+def _hint(log: Log, previous: int) -> Hint:
+    """Return the term of this entry, 0 if there is none, and the log's first entry of that term, or its end."""
+    term = log.term_at(previous) or 0
+    same = (index for index in range(log.base_index + 1, log.last_index + 1) if log.term_at(index) == term)
+    return term, next(same, log.last_index + 1)
+
+
+def _said(log: Log, index: int) -> str:
+    term = log.term_at(index)
+    return "none" if term is None else f"one of term {term}"

@@ -1,0 +1,486 @@
+"""A simulated control-plane node: the real replica with a simulated disk, network and clock."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import Any, Protocol
+
+import grpc
+
+from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.orchestrator.simulation.calls import call_error
+from crosswind.clusters.orchestrator.simulation.checks import Checks, Watching
+from crosswind.clusters.orchestrator.simulation.disk import SimDisk
+from crosswind.clusters.orchestrator.simulation.draws import Draws
+from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
+from crosswind.clusters.orchestrator.simulation.network import Network
+from crosswind.system.orchestrator.control_plane.registry import Registry
+from crosswind.system.orchestrator.control_plane.replica import Outcome, ReadOutcome, Replica
+from crosswind.system.orchestrator.control_plane.requests import Proposal, Reading, Refusal, Requests
+from crosswind.system.orchestrator.control_plane.silence import ReplicatedRegistry
+from crosswind.system.orchestrator.control_plane.state_machine import StateMachine
+from crosswind.system.orchestrator.raft.messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    Message,
+    RequestVote,
+    RequestVoteReply,
+)
+from crosswind.system.orchestrator.raft.node import RaftConfig
+from crosswind.system.orchestrator.raft.records import Record, Snapshot
+
+HEARTBEAT_NS = 150 * MS
+# Sooner than in a real cluster, since a run is short.
+OFFLINE_AFTER_S = 7.5
+MESSAGE_BYTES, ENTRY_BYTES = 60, 120
+KINDS = {
+    RequestVote: "vote",
+    RequestVoteReply: "vote-reply",
+    AppendEntries: "append",
+    AppendEntriesReply: "append-reply",
+    InstallSnapshot: "snapshot",
+}
+# The messages' numbers in the trace.
+_NUMBERS = {RequestVote: 1, RequestVoteReply: 2, AppendEntries: 3, AppendEntriesReply: 4, InstallSnapshot: 8}
+NEVER = 1 << 62
+# The most requests, messages and the like that a node may remember when a run ends. A run has about a hundred.
+MOST_HELD = 40
+# All nodes apply the same commands, so each command is decoded once.
+_decode = lru_cache(maxsize=4096)(json.loads)
+# The shortest and the longest duration of a boot.
+BOOT_NS = (20 * MS, 120 * MS)
+
+
+class World(Protocol):
+    """What a node needs from its cluster. trace: adds a step to the run's hash."""
+
+    loop: VirtualLoop
+    network: Network
+    watching: Watching | None
+    keeps_events: bool
+    nodes: tuple[str, ...]
+    cluster_id: str
+
+    def trace(self, node: int, what: int, number: int) -> None: ...
+    def asks(self) -> None: ...
+    def peer(self, name: str) -> SimNode: ...
+    def sends(self, node: SimNode, to: str, kind: str, message: Message) -> None: ...
+    def saves(self, node: SimNode) -> None: ...
+    def recovered(self, node: str) -> None: ...
+    def ended(self, node: SimNode, why: str) -> None: ...
+    def leads(self, node: str, term: int) -> None: ...
+
+
+class SimNode:
+    """A node. events: the event log of each boot, if the cluster keeps them."""
+
+    def __init__(self, world: World, name: str, number: int, seed: int, knobs: Knobs) -> None:
+        self.world = world
+        self.loop = world.loop
+        self.name = name
+        self.number = number
+        self.disk = SimDisk(world.loop, seed, world.cluster_id, name, knobs)
+        self.replica: Replica | None = None
+        self.paused = False
+        self.boot = 0
+        self.events: list[list[dict[str, Any]]] = []
+        self._seed = seed
+        self._knobs = knobs
+        self.usual_rate = 1.0 + (knobs.drift[number] if number < len(knobs.drift) else 0.0)
+        self._rate = self.usual_rate
+        # The time of the last change of the clock's rate, on the loop's clock and on the node's own.
+        self._rated_ns = self._rated_local_ns = 0
+        self._lags_ns = [int(ms * MS) for ms in knobs.lag_samples_ms]
+        self._draws = Draws(seed, "node", name)
+        self._peers = {node: node for node in world.nodes}
+        self._handler: Requests | None = None
+        self._inbox: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
+        # {request number: (time of arrival, function that gets the answer)}
+        self._unanswered: dict[int, tuple[int, Callable[[Any], None]]] = {}
+        self._requests = 0
+        # When the timer fires, on the loop's clock and on the node's own.
+        self._timer_ns = self._armed_ns = NEVER
+        # Since when the node has led, on the loop's clock; None if it does not lead.
+        self.led_since_ns: int | None = None
+        self.checks = Checks(self, world.watching, knobs) if world.watching is not None else None
+
+    @property
+    def listens(self) -> bool:
+        return self.replica is not None
+
+    @property
+    def applied_index(self) -> int | None:
+        """Return the last entry that the node has applied, None if it is down."""
+        return self.replica.applied_index if self.replica is not None else None
+
+    def local_ns(self) -> int:
+        """Return the time of the node's own monotonic clock."""
+        return self._rated_local_ns + int((self.loop.now_ns - self._rated_ns) * self._rate)
+
+    def skew(self, share: float) -> None:
+        """Let the clock run faster than usual by this share; negative: slower."""
+        self._rated_local_ns, self._rated_ns = self.local_ns(), self.loop.now_ns
+        self._rate = self.usual_rate * (1.0 + share)
+        if self.replica is not None:
+            self._timer_ns = self._armed_ns = NEVER
+            self._arm()
+
+    def still_harmed(self) -> list[str]:
+        """Return a description of each fault that is still active."""
+        harms = {
+            "is stopped": self.paused,
+            "has a slow disk": self.disk.slow != 1.0,
+            "has a failing disk": self.disk.fails,
+            "has a wrong clock": self._rate != self.usual_rate,
+        }
+        return [f"{self.name} {harm}" for harm, lasts in harms.items() if lasts]
+
+    # Starting and stopping.
+
+    def start(self) -> None:
+        """Boot the node. Raises WalError if its log must not be used."""
+        recovered, _ = self.disk.recover()
+        self.world.recovered(self.name)
+        if self.checks is not None:
+            self.checks.starts()
+        self.disk.unsynced = ()
+        self.boot += 1
+        self.paused = False
+        self.disk.start(self._on_synced, self._on_records, self._on_sync_failed, self._on_snapshot)
+        self.disk.on_named = self._on_snapshot_named
+        self._log: list[dict[str, Any]] = []
+        if self.world.keeps_events:
+            self.events.append(self._log)
+        knobs = self._knobs
+        low_ns, high_ns = (bound * MS for bound in knobs.election_ms)
+        timeouts = Draws(self._seed, "election-timeout", self.name, self.boot)
+        self.replica = Replica(
+            RaftConfig(
+                node_id=self.name,
+                voters=self.world.nodes,
+                heartbeat_ns=HEARTBEAT_NS,
+                election_min_ns=low_ns,
+                election_max_ns=high_ns,
+                max_batch_entries=knobs.max_batch,
+                max_batch_bytes=knobs.max_batch_bytes,
+                max_inflight=knobs.max_inflight,
+                snapshot_entries=knobs.snapshot_entries,
+                tick_ns=knobs.tick_ms * MS,
+            ),
+            recovered,
+            self.disk,
+            self,
+            self,
+            machine=StateMachine(_decode),
+            draw_election_timeout_ns=lambda: timeouts.between(low_ns, high_ns),
+            now_ns=self.local_ns(),
+        )
+        self._host(self.replica)
+
+    def _host(self, replica: Replica) -> None:
+        """Set up everything around the replica."""
+        self._handler = self._make_handler(replica)
+        self._timer_ns = self._armed_ns = NEVER
+        self.do(_nothing)
+
+    def _make_handler(self, replica: Replica) -> Requests:
+        kind = ReplicatedRegistry if self._knobs.shares_silence else Registry
+        self.registry = kind(replica, OFFLINE_AFTER_S, lambda: self.local_ns() / 1e9)
+        world = self.world
+        return Requests(world.cluster_id, self.name, self.boot, self._peers, replica, self.registry)
+
+    def crash(self, *, lose_unsynced: bool) -> int:
+        """Kill the process, with lose_unsynced the whole machine. Return how many bytes are lost."""
+        self.world.trace(self.number, 9, self.boot)
+        self.replica = self._handler = None
+        self.paused = False
+        self._inbox.clear()
+        self.led_since_ns = None
+        gone, self._unanswered = self._unanswered, {}
+        for _, reply in gone.values():
+            if self.checks is not None:
+                self.checks.answered()
+            reply(call_error(grpc.StatusCode.UNAVAILABLE, "the connection was reset"))
+        return self.disk.crash(lose_unsynced=lose_unsynced)
+
+    def close(self) -> None:
+        """End the run. Idempotent."""
+        if self.checks is not None:
+            self.checks.closes(next((asked_ns for asked_ns, _ in self._unanswered.values()), None))
+        self.disk.close()
+
+    def pause(self) -> None:
+        self.paused = True
+
+    def resume(self) -> None:
+        """Continue. Everything that arrived during the pause is delivered now, in random order."""
+        if not self.paused:
+            return
+        self.paused = False
+        if self.checks is not None:
+            self.checks.resumed()
+        waiting, self._inbox = self._inbox, []
+        for place in range(len(waiting) - 1, 0, -1):
+            other = self._draws.below(place + 1)
+            waiting[place], waiting[other] = waiting[other], waiting[place]
+        for callback, args in waiting:
+            self.loop.at(self.loop.now_ns, callback, *args)
+        self._wake()
+
+    def _wake(self) -> None:
+        """Let the timer fire if it became due during the pause."""
+        self._timer_ns, self._armed_ns = self.loop.now_ns, 0
+        self.loop.at(self._timer_ns, self._on_timer, self.boot, self._timer_ns)
+
+    # Inputs.
+
+    def receive(self, src: str, message: Message) -> None:
+        replica = self.replica
+        if replica is None:
+            return
+        if self.paused:
+            self._inbox.append((self.receive, (src, message)))
+            return
+        self.world.trace(self.number, _NUMBERS[type(message)], message.term)
+        if self.checks is None:
+            self._take_message(replica, src, message)
+            return
+        self.checks.begins(src, message)
+        self._take_message(replica, src, message)
+        self.checks.ends(src, message)
+
+    def serve(self, method: str, request: Any, reply: Callable[[Any], None]) -> None:
+        if self.replica is None:
+            reply(call_error(grpc.StatusCode.UNAVAILABLE, "the connection was refused"))
+            return
+        if self.paused:
+            self._inbox.append((self.serve, (method, request, reply)))
+            return
+        self.world.trace(self.number, 5, len(method))
+        self.world.asks()
+        self._requests += 1
+        number, boot = self._requests, self.boot
+        self._unanswered[number] = self.loop.now_ns, reply
+        checks = self.checks
+        committed = checks.committed if checks is not None else 0
+
+        def answer(response: Any) -> None:
+            waiting = self._unanswered.pop(number, None)
+            if waiting is None:
+                if checks is not None and self.replica is not None and self.boot == boot:
+                    checks.object("answered-twice", f"answered the same {method} request twice")
+                return
+            if checks is not None:
+                checks.answers(request, response, waiting[0], committed)
+            waiting[1](response)
+
+        self._take_request(self.replica, request, answer)
+
+    def _on_synced(self, mark: int) -> None:
+        if self.paused:
+            self._inbox.append((self._on_synced, (mark,)))
+            return
+        replica = self.replica
+        if replica is not None:
+            self.world.trace(self.number, 6, mark)
+            self._take_durable(replica, mark)
+
+    def _on_snapshot_named(self) -> None:
+        if self.checks is not None:
+            self.checks.named()
+        self.world.saves(self)
+
+    def _on_snapshot(self, snapshot: Snapshot) -> None:
+        if self.checks is not None:
+            self.checks.saved(snapshot)
+        self._take_snapshot(snapshot)
+
+    def _take_snapshot(self, snapshot: Snapshot) -> None:
+        if self.paused:
+            self._inbox.append((self._take_snapshot, (snapshot,)))
+            return
+        replica = self.replica
+        if replica is not None:
+            self.world.trace(self.number, 10, snapshot.index)
+            self.do(lambda _: replica.on_snapshot(snapshot))
+            if self.checks is not None:
+                self.checks.took_snapshot()
+
+    def _take_message(self, replica: Replica, src: str, message: Message) -> None:
+        self.do(replica.on_message, src, message)
+
+    def _take_request(self, replica: Replica, request: Any, answer: Callable[[Any], None]) -> None:
+        handler = self._handler
+        assert handler is not None
+
+        def reply(response: Any) -> None:
+            if isinstance(response, Refusal):
+                response = call_error(response.code, response.details, response.metadata)
+            answer(response)
+
+        appended = False
+
+        def done(outcome: Outcome | ReadOutcome) -> None:
+            if self.checks is not None:
+                self.checks.decides(outcome, appended)
+            reply(handler.finish(request, outcome))
+
+        def hand_over(now_ns: int) -> None:
+            nonlocal appended
+            match handler.begin(request):
+                case Proposal(kind, command):
+                    last_index = replica.node.log.last_index
+                    replica.submit(now_ns, kind, command, done)
+                    appended = replica.node.log.last_index > last_index
+                case Reading(query):
+                    replica.read(now_ns, query, done)
+                case response:
+                    reply(response)
+
+        self.do(hand_over)
+
+    def _take_durable(self, replica: Replica, mark: int) -> None:
+        self.do(replica.on_durable, mark)
+
+    def _on_records(self, records: Sequence[Record]) -> None:
+        if self.checks is not None:
+            self.checks.durable(records)
+
+    def _on_sync_failed(self) -> None:
+        """End at once, like the real process, so that nothing more leaves the node."""
+        self.crash(lose_unsynced=False)
+        self.world.ended(self, "the log cannot be written any more")
+
+    def _on_timer(self, boot: int, due_ns: int) -> None:
+        replica = self.replica
+        if due_ns != self._timer_ns or boot != self.boot or replica is None or self.paused:
+            return  # another timer was set since, or the node does not run
+        self._timer_ns = self._armed_ns = NEVER
+        if self.local_ns() < replica.next_deadline_ns:
+            self._arm()
+            return
+        self.world.trace(self.number, 7, self.boot)
+        self.do(replica.on_time)
+        self.timer_fired()
+
+    def timer_fired(self) -> None:
+        """Check the node after its timer has fired and the replica is flushed."""
+        if self.checks is not None:
+            self.checks.timer_fired()
+
+    def do(self, hand_over: Callable[..., Any], *what: Any) -> None:
+        """Give the replica one input and flush it."""
+        replica = self.replica
+        assert replica is not None
+        now_ns = self.local_ns()
+        try:
+            hand_over(now_ns, *what)
+            replica.flush(now_ns)
+        except Exception as error:
+            self._die(error)
+            return
+        if self.replica is replica:
+            self._arm()
+            if self.checks is not None and replica._confirmed_reads:
+                self.checks.did()
+
+    def _die(self, error: BaseException) -> None:
+        """Stop the node. Any exception ends a real node at once too."""
+        if self.checks is not None:
+            self.checks.died(error)
+        if self.replica is not None:
+            self.crash(lose_unsynced=False)
+        self.world.ended(self, str(error))
+
+    def _arm(self) -> None:
+        """Keep one timer. If the deadline moves later, the timer fires too early and is then set again."""
+        assert self.replica is not None
+        deadline_ns = self.replica.node.next_deadline_ns
+        if deadline_ns < self._armed_ns:
+            self._armed_ns = deadline_ns
+            due_ns = self._timer_ns = self._loop_ns(deadline_ns)
+            self.loop.at(due_ns + self._late_ns(), self._on_timer, self.boot, due_ns)
+
+    def _loop_ns(self, local_ns: int) -> int:
+        """Convert a time of the node's own clock to the loop's clock."""
+        return self._rated_ns + int((local_ns - self._rated_local_ns) / self._rate) + 1
+
+    def _late_ns(self) -> int:
+        """Return how late the next timer fires."""
+        return self._lags_ns[self._draws.below(len(self._lags_ns))] if self._lags_ns else 0
+
+    # Outputs: the node is its replica's transport and event log.
+
+    def send(self, to: str, message: Message) -> None:
+        world = self.world
+        if self.replica is None:
+            return  # it crashed while it was sending
+        kind = KINDS[type(message)]
+        size_bytes = MESSAGE_BYTES
+        if isinstance(message, AppendEntries):
+            size_bytes += ENTRY_BYTES * len(message.entries)
+        elif isinstance(message, InstallSnapshot):
+            size_bytes += len(message.snapshot.data)
+        if self.checks is not None:
+            self.checks.sends(to, message)
+        world.network.send(self.name, to, size_bytes, kind, world.peer(to).receive, self.name, message)
+        world.sends(self, to, kind, message)
+
+    def write(self, event: str, **fields: Any) -> None:
+        now_ns = self.loop.now_ns
+        if event == "role":
+            self.led_since_ns = now_ns if fields["role"] == "leader" else None
+        if self.checks is not None:
+            self.checks.writes(event, fields)
+        if event == "role" and fields["role"] == "leader":
+            self.world.leads(self.name, fields["term"])
+        if self.world.keeps_events:
+            if event == "boot":
+                fields = {
+                    "pid": 1000 * (self.number + 1) + self.boot,
+                    "cluster": self.world.cluster_id,
+                    "shares_silence": self._knobs.shares_silence,
+                } | fields
+            head = {"v": 1, "node": self.name, "boot": self.boot, "seq": len(self._log)}
+            self._log.append({**head, "time_ns": now_ns, "event": event, **fields})
+
+    def flush(self) -> None:
+        """Events are recorded at once. Note only that the replica has asked for it."""
+        if self.checks is not None:
+            self.checks.flushed()
+
+    def status(self) -> dict[str, Any] | None:
+        """Return the answer to Status as Observer.status does, or None if the node does not answer."""
+        if self.replica is None or self.paused:
+            return None
+        status = self.replica.status()
+        return {
+            "node": self.name,
+            "boot": self.boot,
+            "term": status.term,
+            "role": status.role.value,
+            "leader": status.leader_id,
+            "commit_index": status.commit_index,
+            "applied_index": status.applied_index,
+            "last_log_index": status.last_log_index,
+        }
+
+
+def _nothing(now_ns: int) -> None:
+    """The first input of a node: it only needs a flush."""
+
+
+def ledger_term(node: SimNode, index: int) -> int | None:
+    """Return the term of an entry in the node's log in memory."""
+    return node.replica.node.log.term_at(index) if node.replica is not None else None
+
+
+def terms(node: SimNode) -> list[int | None]:
+    """Return the terms of all entries in the node's log in memory, from index 1 on. None: it is compacted."""
+    if node.replica is None:
+        return []
+    log = node.replica.node.log
+    return [None] * log.base_index + [entry.term for entry in log.slice(log.base_index + 1, log.last_index)]

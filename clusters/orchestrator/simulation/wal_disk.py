@@ -1,0 +1,195 @@
+"""A simulated disk with the real write-ahead log: its code and its files, but not its thread."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from crosswind.clusters.machine.loop import VirtualLoop
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.orchestrator.simulation.disk import SimDisk
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.clusters.orchestrator.simulation.syncs import Syncs
+from crosswind.system.orchestrator.control_plane import wal
+from crosswind.system.orchestrator.control_plane.snapshot_file import NAME as SNAPSHOT
+from crosswind.system.orchestrator.control_plane.wal import Wal, WalError
+from crosswind.system.orchestrator.control_plane.wal_format import replay, restore
+from crosswind.system.orchestrator.raft.records import HardState, Record, Recovered, Rewrite, Snapshot
+
+
+class WalDisk(SimDisk):
+    """The real log in its own directory. The duration of syncs is drawn.
+
+    on_unsynced: gets a description whenever the log takes for durable what a power failure could take
+    """
+
+    def __init__(
+        self,
+        loop: VirtualLoop,
+        seed: int,
+        cluster: str,
+        node: str,
+        knobs: Knobs,
+        on_unsynced: Callable[[str], None] | None = None,
+    ) -> None:
+        super().__init__(loop, seed, cluster, node, knobs)
+        self._on_unsynced = on_unsynced
+        self._scratch = temporary(in_memory=True)
+        self._directory = Path(self._scratch.name, node)  # the log locks its directory itself
+        self._directory.mkdir()
+        self._path = self._directory / "wal.jsonl"
+        self._syncs = Syncs(self._path, self.promised_bytes)
+        self._wal: Wal | None = None
+        self._snapshot_path = self._directory / SNAPSHOT
+        # The line with a flipped bit: (file, offset, the line before, the line after).
+        self._changed: tuple[Path, int, bytes, bytes] | None = None
+
+    def recover(self) -> tuple[Recovered, str]:
+        self._boot += 1
+        self._check_loss()
+        try:
+            with self._syncs.noted():
+                self._wal = Wal(self._directory, cluster=self._cluster, node=self.node)
+        except WalError as error:
+            # The directory has another name in each run.
+            error.args = (str(error).replace(str(self._directory), self.node),)
+            raise
+        self.exists = True
+        self._check_synced(self._path)
+        return self._wal.recovered, self._wal.torn
+
+    def write(self, records: Sequence[Record], mark: int) -> None:
+        self._open.write(records, mark)
+        super().write(records, mark)
+
+    def _rename(self, boot: int, snapshot: Snapshot) -> None:
+        with self._syncs.noted():
+            self._open.save_now(snapshot)
+        self._check_synced(self._snapshot_path)
+        super()._rename(boot, snapshot)
+
+    def crash(self, *, lose_unsynced: bool) -> int:
+        self._let_go()
+        if not lose_unsynced or not self.exists:
+            return 0
+        synced_bytes = self.promised_bytes()
+        unsynced_bytes = len(self.data()) - synced_bytes
+        if unsynced_bytes <= 0:
+            return 0
+        # The last frame may be complete, or torn at any byte.
+        kept_bytes = unsynced_bytes if self._draws.below(2) else self._draws.below(unsynced_bytes)
+        os.truncate(self._path, synced_bytes + kept_bytes)
+        return unsynced_bytes - kept_bytes
+
+    def close(self) -> None:
+        if self._wal is not None:
+            self._check_writer(self._wal)
+        self._let_go()
+        self._scratch.cleanup()
+
+    def flip(self, pick: float) -> int | None:
+        """Flip one bit of the log or of the snapshot. Return the record's number, or None if nothing is synced."""
+        if not self.exists:
+            return None
+        path, content, header = self._path, self.data()[: self.promised_bytes()], 1
+        if self._snapshot_path.exists() and self._draws.below(2):
+            path, content, header = self._snapshot_path, self._snapshot_path.read_bytes(), 0
+        lines = content.splitlines(keepends=True)
+        if len(lines) == header:
+            return None
+        at = header + int(pick * (len(lines) - header))
+        line = bytearray(lines[at])
+        line[self._place(line)] ^= 1
+        self._changed = path, sum(map(len, lines[:at])), lines[at], bytes(line)
+        _put_at(path, self._changed[1], bytes(line))
+        return at + 1 - header
+
+    def mend(self, number: int) -> None:
+        if self._changed is None:
+            return
+        (path, offset, line, flipped), self._changed = self._changed, None
+        if path.read_bytes()[offset : offset + len(flipped)] == flipped:
+            _put_at(path, offset, line)
+
+    def data(self) -> bytes:
+        return self._path.read_bytes()
+
+    def promised_bytes(self) -> int:
+        path = self._directory / "wal.synced"
+        return int.from_bytes(path.read_bytes(), "little") if path.exists() else 0
+
+    def _read_back(self) -> Recovered:
+        return replay(self._path, self.data(), self._cluster, self.node).recovered
+
+    def _let_go(self) -> None:
+        """Close the log without writing its queue, as when the process ends."""
+        self._forget()
+        if self._wal is not None:
+            self._wal.close()
+            self._wal = None
+
+    @property
+    def _open(self) -> Wal:
+        assert self._wal is not None
+        return self._wal
+
+    def _put(self, records: list[Record], mark: int) -> int:
+        with self._syncs.noted():
+            mark = self._open.write_queued()
+        rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
+        if rewrites:
+            self._check_rewrite(records[rewrites[-1] :])
+        return mark
+
+    def _note_synced(self) -> None:
+        with self._syncs.noted():
+            self._open.sync(self._open.length_bytes)
+        self._check_synced(self._path)
+
+    def _check_synced(self, path: Path) -> None:
+        """Check that the file, which the node takes for durable now, would survive a power failure."""
+        if missing := self._syncs.missing(path):
+            self._object(missing)
+
+    def _check_loss(self) -> None:
+        """Check that the node would refuse a log without its last frame, which was synced."""
+        data = self.data() if self.exists else b""
+        if len(data) != self.promised_bytes() or data.count(b"\n") < 2:
+            return
+        try:
+            wal.recover(self._path, data[: data.rfind(b"\n", 0, -1) + 1], len(data), self._cluster, self.node)
+        except WalError:
+            return
+        self._object("would start without the last records that it synced")
+
+    def _check_rewrite(self, records: list[Record]) -> None:
+        """Check that a new log has everything that belongs into it. The first record is a Rewrite."""
+        right = Recovered()
+        for record in records:
+            restore(right, record)
+        found = self._read_back()
+        if (found.state, found.log.last_index) != (right.state, right.log.last_index):
+            has, due = (f"entries up to {one.log.last_index} and {one.state}" for one in (found, right))
+            self._object(f"wrote a new log with {has}, instead of {due}")
+
+    def _check_writer(self, writer: Wal) -> None:
+        """Let the writer's own loop write one more record. During the run its steps are taken one by one."""
+        writer.write([HardState(0, None)], 1)
+        writer._closing = True
+        with self._syncs.noted():
+            writer._run(lambda _: self._check_synced(self._path), _fail)
+
+    def _object(self, missing: str) -> None:
+        if self._on_unsynced is not None:
+            self._on_unsynced(missing)
+
+
+def _fail(error: BaseException) -> None:
+    raise error
+
+
+def _put_at(path: Path, offset: int, line: bytes) -> None:
+    with path.open("r+b") as file:
+        file.seek(offset)
+        file.write(line)

@@ -1,0 +1,1 @@
+"""Nodes as local processes: starting them, signalling them, and setting their clocks."""

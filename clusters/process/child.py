@@ -1,0 +1,131 @@
+"""One start of a node: its command below a reaper (reaper.py), and all that descends from it."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from crosswind.clusters.machine import strays
+from crosswind.clusters.machine.process_tree import SIGNAL_OBEYED_S, Tree, descendants, send
+from crosswind.clusters.process import reaper
+
+_PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
+_PID_BYTES = 4
+
+
+class Child:
+    """A command that was started. Its output is appended to stdout.log and stderr.log in `directory`.
+
+    on_exit(code): called when the command ends although nothing asked it to; the node's other processes are killed
+    pid:      of the command
+    code:     the command's exit code (negative: the signal), or None while it runs
+    gone:     done when the last process has ended
+    expected: it was asked to end
+    paused:   it was asked to stand still
+    """
+
+    def __init__(
+        self,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        directory: Path,
+        keep_fds: Sequence[int],
+        on_exit: Callable[[int], None],
+    ) -> None:
+        self._directory, self._on_exit = directory, on_exit
+        self._loop = asyncio.get_running_loop()
+        self.code: int | None = None
+        self.gone: asyncio.Future[None] = self._loop.create_future()
+        self.expected = self.paused = False
+        directory.mkdir(parents=True, exist_ok=True)
+        stdout, stderr = (directory / log for log in strays.LOGS)
+        self._socket, theirs = socket.socketpair()
+        try:
+            with theirs, stdout.open("ab") as out, stderr.open("ab") as err:
+                self._reaper = subprocess.Popen(
+                    argv,
+                    env={**env, strays.MARK: str(directory.resolve())},
+                    cwd=directory,
+                    stdin=subprocess.DEVNULL,
+                    stdout=out,
+                    stderr=err,
+                    pass_fds=keep_fds,
+                    process_group=0,
+                    # Safe here: the supervisor is single-threaded.
+                    preexec_fn=lambda: _fork_below_reaper(theirs.fileno(), keep_fds),  # noqa: PLW1509
+                )
+        except BaseException:
+            self._socket.close()
+            raise
+        self.pid = int.from_bytes(self._socket.recv(_PID_BYTES))
+        self._loop.add_reader(self._socket, self._hear)
+
+    def tree(self) -> Tree:
+        """Return all processes of the node."""
+        return {} if self.gone.done() else descendants(self._reaper.pid)
+
+    def kill(self) -> None:
+        """Kill all processes. The reaper kills those that are forked meanwhile."""
+        self.expected, self.paused = True, False
+        if tree := self.tree():
+            send(tree, signal.SIGSTOP)  # so that none reacts to the end of another
+            send(tree, signal.SIGKILL)
+        with contextlib.suppress(OSError):  # the reaper has ended
+            self._socket.shutdown(socket.SHUT_WR)
+
+    def wait(self) -> None:
+        """Block until all processes have ended. Raises TimeoutError."""
+        while not self.gone.done():
+            self._socket.settimeout(SIGNAL_OBEYED_S)
+            self._hear()
+
+    def _hear(self) -> None:
+        if said := self._socket.recv(16):
+            self._ended(int(said))
+            return
+        self._loop.remove_reader(self._socket)
+        self._socket.close()
+        self.gone.set_result(None)
+        if code := self._reaper.wait():
+            strays.kill_nodes_in(self._directory)
+        if self.code is None:
+            self._ended(code)
+
+    def _ended(self, code: int) -> None:
+        self.code = code
+        if not self.expected:
+            self.kill()
+            self._on_exit(code)
+
+
+def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int]) -> None:
+    """Fork, and return in the child, which goes on to run the command. The parent becomes the reaper.
+
+    So the command does not wait for another Python to start, and Popen still reports why it cannot be run.
+    """
+    _prctl(_PR_SET_CHILD_SUBREAPER, 1)
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
+    if (pid := os.fork()) == 0:
+        os.setpgid(0, 0)
+        _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+        return
+    os.write(supervisor, pid.to_bytes(_PID_BYTES))
+    os.dup2(supervisor, 0)
+    for descriptor in keep_fds:
+        os.close(descriptor)
+    os.chdir("/")
+    os.execv(sys.executable, [sys.executable, "-I", "-S", reaper.__file__, str(pid)])
+
+
+def _prctl(option: int, value: int) -> None:
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(option, *map(ctypes.c_ulong, (value, 0, 0, 0)))

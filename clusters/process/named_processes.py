@@ -1,0 +1,166 @@
+"""Processes that run already on this machine, whoever started them. Faults harm those that were named, and their
+descendants."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.process_tree import (
+    ENDED,
+    SIGNAL_OBEYED_S,
+    Tree,
+    family,
+    process_state,
+    stopping,
+    table,
+)
+from crosswind.clusters.process.processes import TERMINATE_S
+
+Facts = dict[str, Any]
+POLL_S = 0.01
+
+
+class NamedProcesses:
+    """Verbs and facts are as nemesis/nemesis.py has them. Nobody here can start a process again that has ended.
+
+    words: the processes: ids, or names of programs
+    nodes: such as "mydb (pid 4711)", in the same order, once it has started
+    """
+
+    nodes: tuple[str, ...] = ()
+
+    def __init__(self, words: Sequence[str]) -> None:
+        self._words = words
+        self._roots: dict[str, int] = {}
+        # {node: {process id: its pidfd}} of what has got a signal. By now, the id could be another process'.
+        self._hit: dict[str, dict[int, int]] = {}
+
+    async def start(self) -> None:
+        """Find the processes. Raises ClusterError if one of them does not run, or has started this one."""
+        if not hasattr(os, "pidfd_open"):
+            raise ClusterError("faults of processes need Linux; those of containers do not")
+        parents = {pid: entry.parent for pid, entry in table().items() if process_state(pid) not in ENDED}
+        for word in self._words:
+            pid = _find(word, parents)
+            if os.getpid() in family([pid]):
+                raise ClusterError(f"process {pid} has started this command, which would end or stop with it")
+            if process_state(pid) == "T":
+                raise ClusterError(f"process {pid} is stopped already")
+            self._roots[f"{_program(pid)} (pid {pid})"] = pid
+        self.nodes = tuple(self._roots)
+
+    async def close(self) -> None:
+        for handle in self._all_hit().values():
+            os.close(handle)
+
+    async def still_harmed(self) -> list[str]:
+        return [f"process {pid} is stopped" for pid in self._all_hit() if process_state(pid) == "T"]
+
+    async def pause(self, nodes: Sequence[str]) -> Facts:
+        await self._stop(nodes)
+        return await self._until(nodes, lambda state: state in ("T", *ENDED), SIGNAL_OBEYED_S, "state")
+
+    async def resume(self, nodes: Sequence[str]) -> Facts:
+        self._signal(nodes, signal.SIGCONT)
+        return await self._until(nodes, lambda state: state != "T", SIGNAL_OBEYED_S, "state")
+
+    async def kill(self, nodes: Sequence[str]) -> Facts:
+        await self._end(nodes, signal.SIGKILL)
+        return await self._until(nodes, lambda state: state in ENDED, SIGNAL_OBEYED_S, "gone")
+
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        await self._end(nodes, signal.SIGTERM)
+        return await self._until(nodes, lambda state: state in ENDED, TERMINATE_S, "gone")
+
+    def _all_hit(self) -> dict[int, int]:
+        return {pid: handle for hit in self._hit.values() for pid, handle in hit.items()}
+
+    async def _stop(self, nodes: Sequence[str]) -> None:
+        """Stop processes and their descendants."""
+        for node in nodes:
+            for wait_s in stopping(partial(self._gather, node), self._strike):
+                await asyncio.sleep(wait_s)
+
+    async def _end(self, nodes: Sequence[str], number: signal.Signals) -> None:
+        """Signal processes while they stand still: the child of one that has ended could not be found."""
+        try:
+            await self._stop(nodes)
+            self._signal(nodes, number)
+        finally:
+            self._signal(nodes, signal.SIGCONT)
+
+    def _gather(self, node: str) -> Tree:
+        """Return the processes of a node, and open a pidfd for each. Raises ClusterError."""
+        hit = self._hit.setdefault(node, {})
+        tree = family([self._roots[node], *hit])
+        for pid in tree:
+            if pid not in hit:
+                try:
+                    os.kill(pid, 0)
+                    hit[pid] = os.pidfd_open(pid)
+                except ProcessLookupError:  # it has ended
+                    continue
+                except PermissionError:
+                    raise ClusterError("a process is another user's: use sudo") from None
+        return tree
+
+    def _signal(self, nodes: Sequence[str], number: signal.Signals) -> None:
+        """Signal children before their parents."""
+        self._strike([pid for node in nodes for pid in reversed(self._hit.get(node, {}))], number)
+
+    def _strike(self, pids: list[int], number: signal.Signals) -> None:
+        handles = self._all_hit()
+        for pid in filter(handles.__contains__, pids):
+            with contextlib.suppress(ProcessLookupError, PermissionError):  # its state will tell
+                signal.pidfd_send_signal(handles[pid], number)
+
+    async def _until(
+        self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str
+    ) -> Facts:
+        """Return when all processes have obeyed, or time is up. what: the fact to return, "state" or "gone"."""
+        deadline_s = time.monotonic() + within_s
+        while True:
+            states = {node: [process_state(pid) for pid in self._hit.get(node, ())] for node in nodes}
+            late = {node: [state for state in of if not obeyed(state)] for node, of in states.items()}
+            if not any(late.values()) or time.monotonic() > deadline_s:
+                break
+            await asyncio.sleep(POLL_S)
+        return {
+            node: {"processes": len(states[node])}
+            | ({"gone": not late[node]} if what == "gone" else {"state": [*late[node], *states[node], ""][0]})
+            for node in nodes
+        }
+
+
+def _find(word: str, parents: dict[int, int]) -> int:
+    """Return the process that is meant; of a program that has started itself again, the first."""
+    if word.isdigit():
+        if int(word) not in parents:
+            raise ClusterError(f"there is no process {word}")
+        return int(word)
+    named = [pid for pid in parents if _program(pid) == word]
+    found = [pid for pid in named if parents[pid] not in named]
+    if not found:
+        raise ClusterError(f"there is no process of a program {word}; expected its name or its id")
+    if len(found) > 1:
+        raise ClusterError(
+            f"{word} may be process {' or '.join(map(str, found))}: name one of them by its id"
+        )
+    return found[0]
+
+
+def _program(pid: int) -> str:
+    """Return the name of the program that a process runs, or "" if it has ended or belongs to the kernel."""
+    try:
+        return Path(Path(f"/proc/{pid}/cmdline").read_text().partition("\0")[0]).name
+    except OSError:
+        return ""

@@ -1,0 +1,162 @@
+"""The supervisor's nodes: it starts, pauses and kills them, and notices when they end by themselves.
+
+A node is its command and all descendants, whatever their process group, session or parent (child.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import time
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.process_tree import (
+    ENDED,
+    POLL_S,
+    SIGNAL_OBEYED_S,
+    Tree,
+    busiest,
+    process_state,
+    send,
+    stopping,
+)
+from crosswind.clusters.process.child import Child
+
+Facts = dict[str, Any]
+
+TERMINATE_S = 10.0
+
+
+class Processes:
+    """The children of this process.
+
+    on_exit(facts): called with {"node", "time_ns", "code"} when a child ends although nothing asked it to
+    keep_fds:       descriptors that children inherit, such as the lock of a lease, which the last of them
+        releases
+    """
+
+    def __init__(self, on_exit: Callable[[Facts], None], keep_fds: Sequence[int]) -> None:
+        self._on_exit = on_exit
+        self._keep_fds = tuple(keep_fds)
+        self._children: dict[str, Child] = {}
+
+    async def restart(self, name: str, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Facts:
+        """Spawn, once a node of that name that was told to end has done so."""
+        last = self._children.get(name)
+        if last and last.expected:
+            await _until_gone(last, TERMINATE_S)
+        return self.spawn(name, argv, env, directory)
+
+    def spawn(self, name: str, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Facts:
+        """Start a node, unless it runs. Its output is appended to stdout.log and stderr.log in `directory`.
+        Facts: {"pid", "was_pid": the pid of its last start, or None}."""
+
+        def on_exit(code: int) -> None:
+            self._on_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
+
+        last = self._children.get(name)
+        if last is None or last.code is not None:
+            self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit)
+        return {"pid": self._children[name].pid, "was_pid": last.pid if last else None}
+
+    async def pause(self, names: Sequence[str]) -> Facts:
+        """Send SIGSTOP until the kernel reports all processes stopped.
+        Facts: {name: {"pid", "state": "T", or the state of a process that has not stopped}}."""
+        for name in names:
+            self._child(name).paused = True
+        return await self._each(names, _pause)
+
+    async def resume(self, names: Sequence[str]) -> Facts:
+        """Send SIGCONT. Facts: {name: {"pid", "state": "T" if any process is still stopped}}."""
+        for name in names:
+            self._child(name).paused = False
+        return await self._each(names, _resume)
+
+    async def kill(self, names: Sequence[str]) -> Facts:
+        """Send SIGKILL. Facts: {name: {"pid", "gone": whether no process is left}}."""
+        for name in names:
+            self._child(name).kill()
+        return await self._each(names, _until_gone)
+
+    async def terminate(self, names: Sequence[str]) -> Facts:
+        """Send SIGTERM, also to stopped processes; what has not ended in 10 s is killed.
+        Facts: {name: {"pid", "gone", "exit_code"}}."""
+        for child in map(self._child, names):
+            child.expected, child.paused = True, False
+        return await self._each(names, _terminate)
+
+    def groups(self) -> dict[int, str]:
+        """Return {pid of its command: name} of the nodes that run."""
+        return {child.pid: name for name, child in self._children.items() if child.code is None}
+
+    def members(self) -> dict[int, str]:
+        """Return {pid: node} of all processes of all nodes."""
+        return {pid: name for name, child in self._children.items() for pid in child.tree()}
+
+    def is_paused(self, name: str) -> bool:
+        return self._child(name).paused
+
+    def pids(self, name: str) -> Tree:
+        """Return {pid: its parent} of the processes of a node."""
+        return self._child(name).tree()
+
+    def end_all(self) -> None:
+        """Kill whatever runs, stopped or not, and wait until it is gone."""
+        for child in self._children.values():
+            child.kill()
+        for child in self._children.values():
+            child.wait()
+
+    def still_stopped(self) -> list[str]:
+        """Return the nodes with a stopped process, according to the kernel."""
+        return [f"{name} is stopped" for name, child in self._children.items() if "T" in _states(child)]
+
+    def _child(self, name: str) -> Child:
+        child = self._children.get(name)
+        if child is None:
+            raise ClusterError(f"there is no process {name}; there are: {', '.join(self._children)}")
+        return child
+
+    async def _each(self, names: Sequence[str], act: Callable[[Child], Awaitable[Facts]]) -> Facts:
+        children = [self._child(name) for name in names]
+        return dict(zip(names, await asyncio.gather(*map(act, children)), strict=True))
+
+
+async def _pause(child: Child) -> Facts:
+    for wait_s in stopping(lambda: child.tree() if child.paused else {}):
+        await asyncio.sleep(wait_s)
+    return {"pid": child.pid, "state": busiest(_states(child)) or "gone"}
+
+
+async def _resume(child: Child) -> Facts:
+    deadline_s = time.monotonic() + SIGNAL_OBEYED_S
+    while not child.paused and time.monotonic() < deadline_s:
+        send(reversed(child.tree()), signal.SIGCONT)
+        if "T" not in _states(child):
+            break
+        await asyncio.sleep(POLL_S)
+    states = _states(child)
+    return {"pid": child.pid, "state": "T" if "T" in states else busiest(states) or "gone"}
+
+
+async def _terminate(child: Child) -> Facts:
+    for wait_s in stopping(child.tree):  # a process that is forked just now would miss the signal
+        await asyncio.sleep(wait_s)
+    tree = child.tree()
+    send(tree, signal.SIGTERM)
+    send(reversed(tree), signal.SIGCONT)
+    await _until_gone(child, TERMINATE_S)
+    child.kill()
+    return await _until_gone(child) | {"exit_code": child.code}
+
+
+async def _until_gone(child: Child, timeout_s: float = SIGNAL_OBEYED_S) -> Facts:
+    await asyncio.wait([child.gone], timeout=timeout_s)
+    return {"pid": child.pid, "gone": child.gone.done()}
+
+
+def _states(child: Child) -> list[str]:
+    return [state for pid in child.tree() if (state := process_state(pid)) not in ENDED]

@@ -1,0 +1,141 @@
+"""Verbs of clusters whose nodes are processes of a supervisor."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.disks.of_nodes import LOOK_S, HasDisks
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.supervisor_client import Supervision
+from crosswind.clusters.proxies.links import CutKind
+
+Facts = dict[str, Any]
+
+
+class Supervised(HasDisks):
+    """A base for such clusters. Verbs and facts are as nemesis/nemesis.py has them."""
+
+    capabilities = frozenset(
+        {"cut", "hold", "pause", "kill", "delay", "clock", "clock-jump", "power", "disk", "disk-files"}
+    )
+
+    exits: list[Facts]
+    _data_dir: Path
+    _supervision: Supervision | None = None
+    _has_started = False
+    _failure: asyncio.Future[ClusterError]
+
+    async def failure(self) -> ClusterError:
+        """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
+        self._has_started = True
+        while not self._failure.done():
+            try:
+                await self._ask("running")  # a supervisor that stands still cannot tell
+                if self._disks:
+                    self._disks.expect_all()
+            except ClusterError as error:
+                self._fail(error)
+            await asyncio.wait([self._failure], timeout=LOOK_S)
+        return self._failure.result()
+
+    async def _supervise(self) -> None:
+        """Start the supervisor. Raises ClusterError if the cluster was started already."""
+        if self._supervision is not None:
+            raise ClusterError("the cluster has already been started")
+        self._data_dir.mkdir(parents=True, exist_ok=True)
+        self._failure = asyncio.get_running_loop().create_future()
+        self._supervision = await Supervision.start(
+            self._data_dir / "supervisor.log", self._note_exit, on_end=self._fail
+        )
+
+    def _note_exit(self, facts: Facts) -> None:
+        """Tell what ended by itself from what this host has ended."""
+        node = facts["node"]
+        if self._may_end(node):
+            return
+        trouble = host.trouble(self._data_dir / node, facts["code"])
+        if trouble is None and self._has_started:
+            trouble = host.told_to_end(facts["code"])
+        if trouble is None:
+            self.exits.append(facts | {"why": host.last_line(host.output(self._data_dir / node))})
+        else:
+            self._fail(ClusterError(f"{node} ended: {trouble}"))
+
+    def _may_end(self, node: str) -> bool:
+        """Return whether a fault makes the node end by itself."""
+        return self._disks is not None and self._disks.excuses(node)
+
+    def _fail(self, error: ClusterError) -> None:
+        if not self._failure.done():
+            self._failure.set_result(error)
+
+    def _expect_no_failure(self) -> None:
+        """Raises ClusterError if the cluster has failed."""
+        if self._failure.done():
+            raise self._failure.result()
+
+    async def _ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Facts:
+        if self._supervision is None:
+            raise ClusterError(f"`{verb}` needs a running cluster")
+        facts: Facts = await self._supervision.ask(verb, timeout_s=timeout_s, **arguments)
+        return facts
+
+    async def _runs(self, node: str) -> bool:
+        return node in (await self._ask("running"))["names"]
+
+    async def still_harmed(self) -> list[str]:
+        return list((await self._ask("still_harmed"))["said"]) + await self.harmed_disks()
+
+    async def bypasses(self) -> list[str]:
+        """Return a sentence, with the remedy, for each way around the links that nodes were seen to have."""
+        return list((await self._ask("bypasses"))["said"])
+
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+        return await self._ask("cut", links=list(links), kind=kind)
+
+    async def mend(self, links: Sequence[Pair]) -> Facts:
+        return await self._ask("mend", links=list(links))
+
+    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+        return await self.cut(links, "messages")
+
+    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+        return await self.mend(links)
+
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+        before = await self._ask("round_trips", links=list(links))
+        await self._ask("delay", links=list(links), extra_s=extra_ms / 1e3, jitter_s=jitter_ms / 1e3)
+        after = await self._ask("round_trips", links=list(links))
+        facts = await self._ask("delayed", links=list(links))
+        for (a, b), then, now in zip(links, before["ms"], after["ms"], strict=True):
+            facts[f"{a}->{b}"] |= {"rtt_before_ms": then, "rtt_ms": now}
+        return facts
+
+    async def undelay(self, links: Sequence[Pair]) -> Facts:
+        return await self.delay(links, 0.0, 0.0)
+
+    async def pause(self, nodes: Sequence[str]) -> Facts:
+        return await self._ask("pause", names=list(nodes))
+
+    async def resume(self, nodes: Sequence[str]) -> Facts:
+        return await self._ask("resume", names=list(nodes))
+
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+        return await self._ask("kill", names=list(nodes))
+
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        return await self._ask("terminate", timeout_s=20.0, names=list(nodes))
+
+    async def skew(self, node: str, share: float) -> Facts:
+        return await self._ask("skew", name=node, jump_ms=0, share=share)
+
+    async def jump(self, node: str, jump_ms: float) -> Facts:
+        return await self._ask("skew", name=node, jump_ms=jump_ms, share=0)
+
+    async def unskew(self, node: str) -> Facts:
+        return await self._ask("unskew", name=node)

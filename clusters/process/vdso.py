@@ -1,0 +1,302 @@
+"""The wall clock of another process, which we can make wrong while it runs.
+
+Programs read the time through functions that the kernel maps into every process, the vDSO (vdso(7)). We write a few
+instructions behind the mapped image, where nothing is, and make these functions jump there. This needs no root, no
+library and no compiler, and works for static programs, too. The kernel copies the memory that we change, so no other
+process notices, and nothing is left when the process ends.
+
+Monotonic clocks, and what the kernel does by the wall clock itself (the times of files, and waiting until an absolute
+time), stay true.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import platform
+import re
+import struct
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Literal
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.process_tree import process_state
+
+# The words in front of the code:
+#   jump, since, rate   the program reads the time t as t + jump + (t - since) * rate / 2**32, in ns
+#   mapping, size       the vDSO, which becomes writable for the program, since the other words count in it
+#   writable            whether it is
+#   reads               how often the program has read its wall clock
+#   last, ahead         when it did so last, and how far ahead the clock was then
+WORDS = ("jump", "since", "rate", "mapping", "size", "writable", "reads", "last", "ahead")
+_WORDS = struct.Struct("<9q")
+CODE_AT = 128  # code and data do not share a cache line
+# Functions that are replaced, and the labels of what replaces them.
+FUNCTIONS = {
+    "__vdso_clock_gettime": "clock_gettime",
+    "__vdso_gettimeofday": "gettimeofday",
+    "__vdso_time": "time",
+}
+# Each instruction as bytes and for people. Only CLOCK_REALTIME, CLOCK_REALTIME_COARSE and CLOCK_TAI (bits 0, 5 and 11
+# of 0x821) are wrong. `shift` takes the true time in rax and returns the one to show; it changes no register that a
+# function has to preserve, nor rsi and rdi.
+LISTING = """
+clock_gettime:
+    b8 e4 00 00 00                      mov $228, %eax
+    0f 05                               syscall
+    85 c0                               test %eax, %eax
+    75 32                               jnz 1f
+    83 ff 0b                            cmp $11, %edi
+    77 2d                               ja 1f
+    ba 21 08 00 00                      mov $0x821, %edx
+    0f a3 fa                            bt %edi, %edx
+    73 23                               jnc 1f
+    48 69 06 00 ca 9a 3b                imul $1000000000, (%rsi), %rax
+    48 03 46 08                         add 8(%rsi), %rax
+    e8 74 00 00 00                      call shift
+    31 d2                               xor %edx, %edx
+    b9 00 ca 9a 3b                      mov $1000000000, %ecx
+    48 f7 f1                            div %rcx
+    48 89 06                            mov %rax, (%rsi)
+    48 89 56 08                         mov %rdx, 8(%rsi)
+    31 c0                               xor %eax, %eax
+1:
+    c3                                  ret
+gettimeofday:
+    b8 60 00 00 00                      mov $96, %eax
+    0f 05                               syscall
+    85 c0                               test %eax, %eax
+    75 f4                               jnz 1b
+    48 85 ff                            test %rdi, %rdi
+    74 ef                               jz 1b
+    48 69 07 40 42 0f 00                imul $1000000, (%rdi), %rax
+    48 03 47 08                         add 8(%rdi), %rax
+    48 69 c0 e8 03 00 00                imul $1000, %rax, %rax
+    e8 39 00 00 00                      call shift
+    31 d2                               xor %edx, %edx
+    b9 e8 03 00 00                      mov $1000, %ecx
+    48 f7 f1                            div %rcx
+    31 d2                               xor %edx, %edx
+    b9 40 42 0f 00                      mov $1000000, %ecx
+    48 f7 f1                            div %rcx
+    48 89 07                            mov %rax, (%rdi)
+    48 89 57 08                         mov %rdx, 8(%rdi)
+    31 c0                               xor %eax, %eax
+    c3                                  ret
+time:
+    57                                  push %rdi
+    48 83 ec 10                         sub $16, %rsp
+    31 ff                               xor %edi, %edi
+    48 89 e6                            mov %rsp, %rsi
+    e8 6e ff ff ff                      call clock_gettime
+    58                                  pop %rax
+    5a                                  pop %rdx
+    5f                                  pop %rdi
+    48 85 ff                            test %rdi, %rdi
+    74 03                               jz 1f
+    48 89 07                            mov %rax, (%rdi)
+1:
+    c3                                  ret
+shift:
+    49 89 c0                            mov %rax, %r8
+    48 2b 05 e0 fe ff ff                sub since(%rip), %rax
+    48 f7 2d e1 fe ff ff                imulq rate(%rip)
+    48 0f ac d0 20                      shrd $32, %rdx, %rax
+    48 03 05 c5 fe ff ff                add jump(%rip), %rax
+    49 89 c1                            mov %rax, %r9
+    48 83 3d e2 fe ff ff 00             cmpq $0, writable(%rip)
+    75 2d                               jne 1f
+    57                                  push %rdi
+    56                                  push %rsi
+    48 8b 3d c7 fe ff ff                mov mapping(%rip), %rdi
+    48 8b 35 c8 fe ff ff                mov size(%rip), %rsi
+    ba 07 00 00 00                      mov $7, %edx
+    b8 0a 00 00 00                      mov $10, %eax
+    0f 05                               syscall
+    5e                                  pop %rsi
+    5f                                  pop %rdi
+    85 c0                               test %eax, %eax
+    75 21                               jnz 2f
+    48 c7 05 b3 fe ff ff 01 00 00 00    movq $1, writable(%rip)
+1:
+    4c 89 05 bc fe ff ff                mov %r8, last(%rip)
+    4c 89 0d bd fe ff ff                mov %r9, ahead(%rip)
+    f0 48 ff 05 a5 fe ff ff             lock incq reads(%rip)
+2:
+    4b 8d 04 08                         lea (%r8,%r9), %rax
+    c3                                  ret
+"""
+
+_JUMP = struct.Struct("<Bi")  # the instruction `jmp`
+_AT_SYSINFO_EHDR, _DYNSYM = 33, 11
+
+
+@dataclass(frozen=True, slots=True)
+class Read:
+    """Count how often a program has read its wrong clock.
+
+    last_ns: the true time of the last read; ahead_ns: how far ahead the clock was then
+    """
+
+    reads: int
+    last_ns: int
+    ahead_ns: int
+
+
+@dataclass(frozen=True, slots=True)
+class Image:
+    """The vDSO, which is the same in all processes.
+
+    functions: {address of a function that is replaced: (its first bytes, the jump that replaces them)}
+    room:      where there is place for our words and code
+    """
+
+    size: int
+    functions: Mapping[int, tuple[bytes, bytes]]
+    room: int
+
+
+class WallClock:
+    """The wall clock of a running process. Raises OSError if the process has ended, or nobody may change it.
+
+    at: where its vDSO is; another program of the same process has another
+    """
+
+    def __init__(self, pid: int) -> None:
+        self.pid = pid
+        self.at = _vdso(pid)
+
+    def state(self) -> Literal["running", "inside", "free"]:
+        """Return whether the process may be changed: it stands still, and no thread is inside what we write."""
+        state = process_state(self.pid)
+        if state in ("", "Z", "X"):
+            raise ProcessLookupError(f"process {self.pid} has ended")
+        if state != "T":
+            return "running"
+        inside = False
+        for thread in Path(f"/proc/{self.pid}/task").iterdir():
+            with suppress(ProcessLookupError, FileNotFoundError):  # the thread has ended
+                *_, place = (thread / "syscall").read_text().split()
+                if place == "running":
+                    return "running"
+                inside |= any(
+                    0 < int(place, 16) - self.at - start < _JUMP.size for start in image().functions
+                )
+        return "inside" if inside else "free"
+
+    def skew(self, jump_ns: int, since_ns: int, share: float) -> None:
+        """Make the clock wrong. The process stands still."""
+        of = image()
+        self._write(of.room, words(jump_ns, since_ns, share, self.at, of.size) + code()[0])
+        for place, (_, jump) in of.functions.items():
+            self._write(place, jump)
+
+    def mend(self) -> None:
+        """Make the clock true. The process stands still. What we wrote stays, since a thread may be there."""
+        for place, (original, _) in image().functions.items():
+            self._write(place, original)
+
+    def read(self) -> Read | None:
+        """Return what the program has seen; None: its clock is true."""
+        of = image()
+        place, (_, jump) = next(iter(of.functions.items()))
+        if self._read(place, len(jump)) != jump:
+            return None
+        return Read(*_WORDS.unpack(self._read(of.room, _WORDS.size))[-3:])
+
+    def _read(self, place: int, size: int) -> bytes:
+        memory = os.open(f"/proc/{self.pid}/mem", os.O_RDONLY)
+        try:
+            return os.pread(memory, size, self.at + place)
+        finally:
+            os.close(memory)
+
+    def _write(self, place: int, data: bytes) -> None:
+        memory = os.open(f"/proc/{self.pid}/mem", os.O_RDWR)
+        try:
+            os.pwrite(memory, data, self.at + place)
+        finally:
+            os.close(memory)
+
+
+def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int) -> bytes:
+    """Return the words in front of the code."""
+    first = (jump_ns, since_ns, round(share * 2**32), mapping, size)
+    return _WORDS.pack(*first, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
+
+
+@cache
+def code() -> tuple[bytes, dict[str, int]]:
+    """Return the code, and where each label is in it."""
+    made, labels = b"", {}
+    for line in LISTING.strip().splitlines():
+        if line.startswith(" "):
+            made += bytes.fromhex(line[:40])
+        else:
+            labels[line.rstrip(":")] = len(made)
+    return made, labels
+
+
+@cache
+def image() -> Image:
+    """Return what there is to know of the vDSO. Raises ClusterError where wall clocks cannot be changed."""
+    if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 2**32:
+        raise ClusterError(
+            f"wrong wall clocks need Linux on an x86-64 processor, not {sys.platform} on {platform.machine()}"
+        )
+    return parse(own())
+
+
+def own() -> bytes:
+    """Read the vDSO of this process."""
+    found = re.search(r"^(\w+)-(\w+) .*\[vdso\]$", Path("/proc/self/maps").read_text(), re.MULTILINE)
+    if found is None:
+        raise ClusterError("wrong wall clocks need a kernel with a vDSO; start Linux without vdso=0")
+    start, end = (int(address, 16) for address in found.groups())
+    return ctypes.string_at(start, end - start)
+
+
+def parse(elf: bytes) -> Image:
+    """Find the functions and the room in a vDSO. Raises ClusterError if something is missing."""
+    (segments,) = struct.unpack_from("<Q", elf, 32)
+    loaded = [struct.unpack_from("<IIQQQQ", elf, segments + 56 * n) for n in range(elf[56])]
+    end = max(offset + size for kind, _, offset, _, _, size in loaded if kind == 1)
+    room = -(-end // CODE_AT) * CODE_AT
+    made, labels = code()
+    functions = {}
+    for name, place in _symbols(elf).items():
+        if name in FUNCTIONS:
+            jump = room + CODE_AT + labels[FUNCTIONS[name]] - (place + _JUMP.size)
+            functions[place] = elf[place : place + _JUMP.size], _JUMP.pack(0xE9, jump)
+    if len(functions) < len(FUNCTIONS) or room + CODE_AT + len(made) > len(elf):
+        raise ClusterError(
+            "wrong wall clocks need another kernel: its vDSO lacks a function, or room for ours"
+        )
+    return Image(len(elf), functions, room)
+
+
+def _symbols(elf: bytes) -> dict[str, int]:
+    """Return {function: its address}, from the table of dynamic symbols."""
+    (sections,), (count,) = struct.unpack_from("<Q", elf, 40), struct.unpack_from("<H", elf, 60)
+    headers = [struct.unpack_from("<IIQQQQII", elf, sections + 64 * n) for n in range(count)]
+    symbols = {}
+    for _, kind, _, _, offset, size, link, _ in headers:
+        if kind == _DYNSYM:
+            for name, _, _, _, value, _ in struct.iter_unpack("<IBBHQQ", elf[offset : offset + size]):
+                text = headers[link][4] + name
+                symbols[elf[text : elf.index(b"\0", text)].decode()] = value
+    return symbols
+
+
+def _vdso(pid: int) -> int:
+    """Return where the vDSO of a process is. Raises ProcessLookupError if it has none, as one that has ended."""
+    vector = Path(f"/proc/{pid}/auxv").read_bytes()
+    for kind, value in struct.iter_unpack("<QQ", vector[: len(vector) // 16 * 16]):
+        if kind == _AT_SYSINFO_EHDR:
+            return int(value)
+    raise ProcessLookupError(f"process {pid} has no vDSO")

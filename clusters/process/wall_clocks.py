@@ -1,0 +1,198 @@
+"""Wrong wall clocks for all processes of a node (vdso.py), also for those that start while the fault lasts."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.process_tree import SIGNAL_OBEYED_S, Tree, send, stopping
+from crosswind.clusters.process.processes import Processes
+from crosswind.clusters.process.vdso import Read, WallClock, image
+
+Facts = dict[str, Any]
+
+# How often we look for new processes.
+FOLLOW_S = 0.2
+REMEDIES = {
+    errno.EIO: "start Linux with proc_mem.force_override=always",
+    errno.EACCES: "run the node as the user who runs Crosswind, and set `sysctl kernel.yama.ptrace_scope=1`",
+}
+
+
+@dataclass(slots=True)
+class Wrong:
+    """The wrong clock of one node. read: {(process, its program): what it has seen}"""
+
+    jump_ns: int
+    since_ns: int
+    share: float
+    read: dict[tuple[int, int], Read] = field(default_factory=dict)
+    following: asyncio.Future[None] | None = None
+
+    def note(self, clock: WallClock) -> bool:
+        """Note what a process has seen. Return False for a new one: a fork begins with its parent's clock and counts,
+        and another program with a true clock."""
+        read = clock.read() if (clock.pid, clock.at) in self.read else None
+        if read:
+            self.read[clock.pid, clock.at] = read
+        return read is not None
+
+
+class WallClocks:
+    """The wall clocks of a supervisor's children."""
+
+    def __init__(self, processes: Processes) -> None:
+        self._processes = processes
+        self._wrong: dict[str, Wrong] = {}
+
+    async def skew(self, name: str, jump_ms: float, share: float) -> Facts:
+        """Make the clock of a node jump, and run faster by this share from then on."""
+        await self.unskew(name)
+        wrong = self._wrong[name] = Wrong(round(jump_ms * 1e6), time.time_ns(), share)
+        try:
+            await self._spread(name, wrong)
+        except ClusterError:
+            with suppress(ClusterError):
+                await self.unskew(name)
+            self._wrong.pop(name, None)
+            raise
+        wrong.following = asyncio.ensure_future(self._follow(name, wrong))
+        return {name: {"pids": [pid for pid, _ in wrong.read]}}
+
+    async def unskew(self, name: str) -> Facts:
+        """Make it true again. Facts: {name: {"reads": how often the node has read it, "true_ms" and "gained_ms"}}:
+        how long it had been wrong at the last of these, and how far ahead it was then."""
+        wrong = self._wrong.get(name)
+        if wrong is None:
+            return {}
+        if wrong.following:
+            wrong.following.cancel()
+            await asyncio.wait([wrong.following])
+
+        mended = True
+
+        async def mend(clock: WallClock) -> None:
+            nonlocal mended
+            if wrong.note(clock) or clock.read():
+                mended = True
+                await self._change(name, clock, clock.mend)
+
+        while mended:  # a child that was forked meanwhile has inherited the wrong clock
+            mended = False
+            await self._each(name, mend)
+        del self._wrong[name]
+        last = max(wrong.read.values(), key=lambda read: read.last_ns, default=Read(0, 0, 0))
+        return {
+            name: {
+                "reads": sum(read.reads for read in wrong.read.values()),
+                "true_ms": max(0, last.last_ns - wrong.since_ns) / 1e6,
+                "gained_ms": last.ahead_ns / 1e6,
+            }
+        }
+
+    def still_wrong(self) -> list[str]:
+        return [f"{name} has a wrong clock" for name in self._wrong]
+
+    async def _follow(self, name: str, wrong: Wrong) -> None:
+        while True:
+            await asyncio.sleep(FOLLOW_S)
+            with suppress(ClusterError):  # the facts show which processes have read the wrong clock
+                await self._spread(name, wrong)
+
+    async def _spread(self, name: str, wrong: Wrong) -> None:
+        """Change the clocks of all processes that are new."""
+
+        async def skew(clock: WallClock) -> None:
+            if not wrong.note(clock):
+                await self._change(
+                    name, clock, lambda: clock.skew(wrong.jump_ns, wrong.since_ns, wrong.share)
+                )
+                wrong.read[clock.pid, clock.at] = Read(0, 0, 0)
+
+        await self._each(name, skew)
+
+    async def _each(self, name: str, act: Callable[[WallClock], Awaitable[None]]) -> None:
+        """Act on all processes of a node, and then raise ClusterError if that failed for one of them."""
+        errors = []
+        for pid in self._processes.pids(name):
+            try:
+                with _reaching(name):
+                    await act(WallClock(pid))
+            except ClusterError as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]
+
+    async def _change(self, name: str, clock: WallClock, change: Callable[[], None]) -> None:
+        """Change the clock while the process stands still. One that another fault has paused stays so.
+
+        Its ancestors stand still too, since some stop for good when they see a child stop.
+        """
+        line = _ancestry(clock.pid, self._processes.pids(name))
+        try:
+            for wait_s in stopping(lambda: line):
+                await asyncio.sleep(wait_s)
+            deadline_s = time.monotonic() + SIGNAL_OBEYED_S
+            while (state := clock.state()) != "free":
+                if time.monotonic() > deadline_s:
+                    raise ClusterError(f"process {clock.pid} of {name} does not stop, so its clock stays")
+                if state == "inside":
+                    os.kill(clock.pid, signal.SIGCONT)
+                await asyncio.sleep(0.001)
+                os.kill(clock.pid, signal.SIGSTOP)
+            change()
+        finally:
+            if not self._processes.is_paused(name):
+                send([clock.pid, *line], signal.SIGCONT)
+
+
+def _ancestry(pid: int, tree: Tree) -> Tree:
+    """Return a process, its parent, and so on, in this order."""
+    line = {}
+    while pid in tree:
+        line[pid] = tree[pid]
+        pid = tree[pid]
+    return line
+
+
+@contextmanager
+def _reaching(name: str) -> Iterator[None]:
+    """Ignore that a process has ended. Raises ClusterError if the kernel does not let us change it."""
+    try:
+        yield
+    except (ProcessLookupError, FileNotFoundError):
+        return
+    except OSError as error:
+        how = REMEDIES.get(error.errno or 0, REMEDIES[errno.EACCES])
+        raise ClusterError(f"the clock of {name} cannot be changed ({error.strerror}): {how}") from None
+
+
+@cache
+def check() -> None:
+    """Raise ClusterError if this machine does not let us change the clocks of our child processes."""
+    image()
+    child = subprocess.Popen(
+        ["sh", "-c", "echo; read -r line"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    )
+    try:
+        assert child.stdout is not None
+        child.stdout.readline()  # the program runs: before that, the kernel has not mapped everything
+        with _reaching("a child process"):
+            clock = WallClock(child.pid)
+            clock.skew(0, 0, 0.0)
+            if clock.read():
+                return
+        raise ClusterError("wrong wall clocks need a kernel that lets us change the memory of our children")
+    finally:
+        child.kill()
+        child.communicate()

@@ -1,0 +1,1 @@
+"""Links between local processes: TCP proxies that can be cut and delayed."""

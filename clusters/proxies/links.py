@@ -1,0 +1,382 @@
+"""Links between sites, which delay, throttle and hold back bytes.
+
+A Link leads from one site to another, and has a delay, a rate, a cut and counters. It carries one direction
+of every connection between the two, whichever of them opened it. A Flow is that direction of one
+connection.
+
+A cut of kind "packets" imitates dropped packets: the link neither reads (so the sender's buffer soon fills
+up) nor writes, and also holds back the ends of connections. Bytes in flight wait, as if lost and not yet
+retransmitted. A cut of kind "messages" goes on reading, but passes only HTTP/2's control frames. Bytes of a
+connection are never dropped: they are released in order, or the connection is reset.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import fcntl
+import socket
+import struct
+import termios
+import time
+from collections import deque
+from collections.abc import Callable
+from enum import Enum
+from random import Random
+from typing import Any, Literal
+
+from crosswind.clusters.proxies.http2 import DATA, OPAQUE, Frame, Frames
+
+CutKind = Literal["packets", "messages"]
+
+READ_BYTES = 64 * 1024
+# The most bytes in flight of one flow. Beyond that, nothing more is read, which slows the sender down.
+QUEUE_BYTES = 1024 * 1024
+# The most bytes of one flow that a cut of messages holds back. HTTP/2's flow control stops the sender
+# earlier.
+HELD_BYTES = 16 * 1024 * 1024
+
+
+class End(Enum):
+    """How a sender has ended its direction of a connection."""
+
+    FIN = "fin"
+    RESET = "reset"
+
+
+class Link:
+    """The link from `source` to `destination`.
+
+    delay_s:           its own delay, one way
+    extra_s, jitter_s: a fault's delay in addition; each piece takes up to jitter_s longer, in order
+    rate_bytes_s:      None: unlimited
+    http2:             whether its connections may speak HTTP/2, which a cut of messages needs; other protocols
+                       may begin with the same bytes
+    """
+
+    def __init__(
+        self, source: str, destination: str, delay_s: float, rng: Random, *, http2: bool = True
+    ) -> None:
+        self.http2 = http2
+        self.name = f"{source}->{destination}"
+        self.delay_s = delay_s
+        self.extra_s = 0.0
+        self.jitter_s = 0.0
+        self.rate_bytes_s: float | None = None
+        self.cut: CutKind | None = None
+        self.flows: dict[Flow, None] = {}
+        # Counters since `mark`. held_bytes is for flows that ended while held; the others have their own
+        # count.
+        self.passed_bytes = 0
+        self.passed_messages = 0
+        self.held_bytes = 0
+        self.held_connections = 0
+        self.delayed_bytes = 0  # since the last delay began
+        self.has_carried = False  # whether a byte has ever passed
+        self._quiet_since_s = time.monotonic()
+        self._rng = rng
+        self._free_s = 0.0
+
+    def due_s(self, now_s: float, size_bytes: int) -> float:
+        """Return the arrival time of bytes that are sent now."""
+        delay_s = self.delay_s + self.extra_s
+        if self.jitter_s:
+            delay_s += self._rng.uniform(0, self.jitter_s)
+        if self.rate_bytes_s:
+            self._free_s = max(now_s, self._free_s) + size_bytes / self.rate_bytes_s
+            return self._free_s + delay_s
+        return now_s + delay_s
+
+    def bytes_in(self, period_s: float, at_most: int) -> int:
+        """Return how many bytes the link carries in that time: at most `at_most`, at least 1 KiB."""
+        return (
+            at_most
+            if self.rate_bytes_s is None
+            else min(at_most, max(1024, int(self.rate_bytes_s * period_s)))
+        )
+
+    def mark(self) -> None:
+        """Reset the counters."""
+        self.passed_bytes = self.passed_messages = self.held_bytes = self.held_connections = 0
+        self._quiet_since_s = time.monotonic()
+
+    def count_messages(self, messages: int) -> None:
+        """Count messages that have just passed."""
+        if messages:
+            self.passed_messages += messages
+            self._quiet_since_s = time.monotonic()
+
+    def harms(self) -> list[str]:
+        """Return the active faults. Connections may take a while to recover after the last one."""
+        harms = {
+            "cut": self.cut is not None,
+            "slow": bool(self.extra_s or self.jitter_s),
+            "throttled": self.rate_bytes_s is not None,
+        }
+        return [harm for harm, lasts in harms.items() if lasts]
+
+    def facts(self) -> dict[str, Any]:
+        """Return the counters since `mark`.
+
+        held_bytes:       bytes held back by a cut
+        passed_bytes:     bytes written to the other end
+        passed_messages:  DATA frames among them
+        quiet_ms:         time since the last message passed or, if none did, since `mark`
+        held_connections: connections opened during a cut
+        """
+        return {
+            "held_bytes": self.held_bytes + sum(flow.held_bytes() for flow in self.flows),
+            "passed_bytes": self.passed_bytes,
+            "passed_messages": self.passed_messages,
+            "quiet_ms": round((time.monotonic() - self._quiet_since_s) * 1e3),
+            "held_connections": self.held_connections,
+        }
+
+
+class Flow:
+    """One direction of one connection: reads from the sender, and writes to the receiver when the bytes are
+    due.
+
+    on_end(end): called when the sender's end has been passed on, or could not be
+    counted:     False for Crosswind's own measurements, whose bytes prove no fault
+    """
+
+    def __init__(
+        self,
+        link: Link,
+        source: socket.socket,
+        *,
+        client: bool,
+        on_end: Callable[[End], None],
+        counted: bool = True,
+    ) -> None:
+        self.counted = counted
+        self.link = link
+        self.hold: CutKind | None = None
+        # Whether a cut prevents the connection from being opened.
+        self.kept_out = False
+        # The time when traffic was first held back.
+        self.stalled_s: float | None = None
+        self._source = source
+        self._sink: socket.socket | None = None
+        self._opposite: Flow | None = None
+        self._on_end = on_end
+        self._frames = Frames(client=client, opaque=not link.http2)
+        self._loop = asyncio.get_running_loop()
+        # (when due, bytes, or how the flow ends; messages begun in them)
+        self._queue: deque[tuple[float, bytes | End, int]] = deque()
+        self._queued_bytes = 0
+        self._last_due_s = 0.0
+        self._messages = 0
+        self._held: list[bytes] = []
+        self._held_bytes = 0
+        self._held_messages = 0
+        self._ended = False
+        self._reading = False
+        self._writing = False
+        self._timer: asyncio.TimerHandle | None = None
+        link.flows[self] = None
+        self._read_on()
+
+    def connect(self, sink: socket.socket, opposite: Flow, not_before_s: float) -> None:
+        """Set the receiver. Nothing arrives there before `not_before_s`."""
+        self._sink, self._opposite = sink, opposite
+        self._queue = deque((max(due_s, not_before_s), what, count) for due_s, what, count in self._queue)
+        self._last_due_s = max(self._last_due_s, not_before_s)
+        self._pump()
+
+    def close(self) -> None:
+        """End the flow and drop its bytes. The link keeps its counters."""
+        self.link.held_bytes += self.held_bytes()
+        self.link.flows.pop(self, None)
+        self._ended = True
+        self._read_no_more()
+        self._write_no_more()
+        self._queue.clear()
+
+    # Cuts.
+
+    def keep_back(self, kind: CutKind) -> None:
+        self.hold = kind
+        if kind == "packets":
+            self._write_no_more()
+            if self._queue:
+                self._stall()
+        self._read_on()  # to notice traffic that is held back
+
+    def release(self) -> None:
+        """Release the held bytes, in order."""
+        self.hold, self.stalled_s = None, None
+        if self._held:
+            self._frames.admit_rest()
+            self._enqueue(b"".join(self._held), self._held_messages)
+            self._held, self._held_bytes, self._held_messages = [], 0, 0
+        self._read_on()
+        self._pump()
+
+    def held_bytes(self) -> int:
+        """Return the number of bytes that a cut holds back, here and in the kernel."""
+        if not self.counted:
+            return 0
+        if self.hold == "packets":
+            return self._held_bytes + self._queued_bytes + self.waiting_bytes()
+        return self._held_bytes + (self._queued_bytes if self.kept_out else 0)
+
+    def waiting_bytes(self) -> int:
+        """Return the number of bytes in the kernel's buffer (FIONREAD). It grows while the sender goes on."""
+        try:
+            waiting = fcntl.ioctl(self._source.fileno(), termios.FIONREAD, b"\0" * 4)
+        except (OSError, ValueError):  # closed
+            return 0
+        return int(struct.unpack("i", waiting)[0])
+
+    def _stall(self) -> None:
+        if self.stalled_s is None:
+            self.stalled_s = self._loop.time()
+
+    # Reading.
+
+    def _read_on(self) -> None:
+        if not self._reading and not self._ended and self._source.fileno() >= 0:
+            self._reading = True
+            self._loop.add_reader(self._source, self._on_readable)
+
+    def _read_no_more(self) -> None:
+        if self._reading:
+            self._reading = False
+            self._loop.remove_reader(self._source)
+
+    def _on_readable(self) -> None:
+        if self.hold == "packets":  # not read: the sender must not notice that the bytes arrived
+            self._stall()
+            self._read_no_more()
+            return
+        try:
+            data = self._source.recv(self.link.bytes_in(0.02, READ_BYTES))
+        except (BlockingIOError, InterruptedError):
+            return
+        except OSError:
+            self.end(End.RESET)
+            return
+        if data:
+            self._take(data)
+        else:
+            self.end(End.FIN)
+
+    def _take(self, data: bytes) -> None:
+        self._messages = 0
+        passed, held = self._frames.split(data, self._admit)
+        if held:
+            self._stall()
+            self._held.append(held)
+            self._held_bytes += len(held)
+        if passed:
+            self._enqueue(passed, self._messages)
+            self._pump()
+        if self._queued_bytes >= self.link.bytes_in(0.2, QUEUE_BYTES) or self._held_bytes >= HELD_BYTES:
+            self._read_no_more()
+
+    def _admit(self, frame: Frame) -> bool:
+        passes = self.hold != "messages" or self._frames.says_of_itself(frame)
+        if frame.kind in (DATA, OPAQUE):
+            if passes:
+                self._messages += 1
+            else:
+                self._held_messages += 1
+        return passes
+
+    def end(self, end: End) -> None:
+        """Pass on the sender's end, after the bytes that it has sent. If messages are held back, reset the
+        connection instead, since the end would never arrive."""
+        if self._ended:
+            if end is End.RESET:
+                self._reset_instead()
+            return
+        self._ended = True
+        self._read_no_more()
+        if self._sink is None and (self.kept_out or end is End.RESET):
+            self._on_end(End.RESET)
+            return
+        self._enqueue(self._frames.rest(), 0)
+        self._enqueue(End.RESET if self._held else end, 0)
+        self._pump()
+
+    def _reset_instead(self) -> None:
+        """Reset the connection of a sender that had ended in order, but has now reset it."""
+        if self._queue and self._queue[-1][1] is End.FIN:
+            self._queue[-1] = (self._last_due_s, End.RESET, 0)
+        else:
+            self._on_end(End.RESET)
+
+    # Writing.
+
+    def _enqueue(self, what: bytes | End, messages: int) -> None:
+        if what == b"":
+            return
+        size_bytes = len(what) if isinstance(what, bytes) else 0
+        due_s = max(self._last_due_s, self.link.due_s(self._loop.time(), size_bytes))
+        self._last_due_s = due_s
+        self._queue.append((due_s, what, messages))
+        self._queued_bytes += size_bytes
+        if self.counted and self.link.extra_s:
+            self.link.delayed_bytes += size_bytes
+        if self.hold == "packets":
+            self._stall()
+
+    def _write_no_more(self) -> None:
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+        if self._writing and self._sink:
+            self._writing = False
+            self._loop.remove_writer(self._sink)
+
+    def _pump(self) -> None:
+        """Write the bytes that are due, and schedule the next call."""
+        if self._sink is None or self.hold == "packets" or self._writing:
+            return
+        if self._timer:
+            self._timer.cancel()
+            self._timer = None
+        while self._queue:
+            due_s, what, messages = self._queue[0]
+            if due_s > self._loop.time():
+                self._timer = self._loop.call_at(due_s, self._pump)
+                break
+            if isinstance(what, End):
+                self._queue.popleft()
+                self._on_end(what)
+                return
+            if not self._write(due_s, what, messages):
+                return
+        if not self._ended and self._queued_bytes < self.link.bytes_in(0.1, QUEUE_BYTES // 2):
+            self._read_on()
+
+    def _write(self, due_s: float, data: bytes, messages: int) -> bool:
+        """Write the first piece in the queue; return whether all of it was written."""
+        assert self._sink is not None
+        try:
+            sent = self._sink.send(data)
+        except (BlockingIOError, InterruptedError):
+            sent = 0
+        except OSError:  # the receiver has gone: pass its reset on to the sender
+            self._queue.clear()
+            self._queued_bytes = 0
+            if self._opposite:
+                self._opposite.end(End.RESET)
+            return False
+        if self.counted:
+            self.link.passed_bytes += sent
+            self.link.has_carried = True
+        self._queued_bytes -= sent
+        if sent == len(data):
+            self._queue.popleft()
+            self.link.count_messages(messages if self.counted else 0)
+            return True
+        self._queue[0] = (due_s, data[sent:], messages)
+        self._writing = True
+        self._loop.add_writer(self._sink, self._on_writable)
+        return False
+
+    def _on_writable(self) -> None:
+        self._write_no_more()
+        self._pump()

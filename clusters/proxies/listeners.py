@@ -1,0 +1,207 @@
+"""Links between nodes that are known to everybody by one address.
+
+Systems such as etcd, Redis or NATS tell each other one address a node, so a proxy cannot tell by the address
+that was dialled which link it is. Here each node has one proxy a port, and the process that dialled tells
+the link (owners.py). Connections of a node to itself and connections of clients run over no link and are
+never cut. A node sees its peers call from their public addresses, since some systems dial back to these.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.addresses import BLOCKS, NETWORK, Address, Pair, listen, lock
+from crosswind.clusters.machine.host import accept
+from crosswind.clusters.proxies.bypasses import Bypasses
+from crosswind.clusters.proxies.harmless import Harmless
+from crosswind.clusters.proxies.links import Link
+from crosswind.clusters.proxies.network import Network
+from crosswind.clusters.proxies.owners import Owners
+from crosswind.clusters.proxies.proxy import Connection, prepare
+from crosswind.clusters.proxies.sockets import inode_of
+
+# The last number of a node's public address is that of its real one and this.
+PUBLIC = 100
+# The most connections that are accepted at a time.
+BATCH = 128
+
+# {node: {port's name: address}}
+Book = dict[str, dict[str, Address]]
+# {node: {port's name: number}}
+Ports = Mapping[str, Mapping[str, int]]
+# The caller that is no node.
+CLIENT = ""
+
+
+class Route:
+    """The connections from one node to another, whatever port they go to."""
+
+    def __init__(self) -> None:
+        self.connections: dict[Connection, None] = {}
+
+    def close(self) -> None:
+        for connection in list(self.connections):
+            connection.reset()
+
+
+class Doors(Network):
+    """The links between nodes on one block of addresses. Raises OSError if an address is taken.
+
+    real, public:  where each node listens, and where other nodes dial it
+    members:       returns {pid: name} of all processes that run now
+    delay_s:       one way, between every two nodes
+    stall_limit_s: how long a connection may stall at a cut until it is reset
+    """
+
+    def __init__(
+        self,
+        block: int,
+        ports: Ports,
+        members: Callable[[], Mapping[int, str]],
+        harmless: Harmless,
+        *,
+        delay_s: float,
+        stall_limit_s: float,
+        seed: int,
+    ) -> None:
+        real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
+        real, public = self.real, self.public = _book(real_hosts, ports), _book(self._hosts, ports)
+        self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
+        pairs = [(a, b) for a in real for b in real if a != b]
+        self._links = {
+            (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
+        }
+        self._routes = {pair: Route() for pair in pairs}
+        self._proxies = self._routes  # type: ignore[assignment]
+        self._owners = Owners(lambda: {pid: name for pid, name in members().items() if name in real})
+        self._bypasses = Bypasses(self._owners, harmless)
+        self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if pairs else None
+        self._stall_limit_s = stall_limit_s
+        self._round_trip_timeout_s = 3.0
+        self._loop = asyncio.get_running_loop()
+        self._listeners: dict[socket.socket, None] = {}
+        try:
+            for node, addresses in public.items():
+                for name, address in addresses.items():
+                    listen(real[node][name]).close()  # free?
+                    self._open(listen(address), node, real[node][name])
+        except OSError:
+            self.close()
+            raise
+
+    def bypasses(self) -> list[str]:
+        if self._watching:
+            self._bypasses.look(ended=True)
+        return self._bypasses.seen()
+
+    def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        if seen := self.bypasses():
+            return {"doubt": seen[0]}
+        if not any(self._links[pair].has_carried for a, b in pairs for pair in ((a, b), (b, a))):
+            return {
+                "doubt": "no byte of the nodes has ever crossed these links; give other nodes node.address"
+            }
+        return {}
+
+    def _is_harmed(self) -> bool:
+        return any(link.harms() for link in self._links.values())
+
+    def _open(self, listener: socket.socket, node: str, real: Address) -> None:
+        self._listeners[listener] = None
+        self._loop.add_reader(listener, self._accept, listener, node, real)
+
+    def _accept(self, listener: socket.socket, node: str, real: Address) -> None:
+        """Take all waiting connections, so that one search finds their callers. A busy host would else fall behind."""
+        ends: dict[socket.socket, tuple[Address, Address]] = {}
+        while len(ends) < BATCH and (caller := accept(listener)):
+            try:
+                ends[caller] = caller.getpeername(), caller.getsockname()
+            except OSError:  # it was reset
+                caller.close()
+        for caller, source in zip(ends, self._callers(list(ends.values())), strict=True):
+            prepare(caller)
+            self._carry(caller, source, node, real)
+
+    def _carry(self, caller: socket.socket, source: str | None, node: str, real: Address) -> None:
+        host = self._hosts.get(source or CLIENT)
+        if source is None:
+            source = self._most_harmed(node)
+        if source in (CLIENT, node):
+            there = back = Link(source or "client", node, 0.0, Random(0), http2=False)
+            route = Route()
+        else:
+            there, back = self._links[source, node], self._links[node, source]
+            route = self._routes[source, node]
+        connection = Connection(
+            caller,
+            real,
+            there,
+            back,
+            lambda ended: route.connections.pop(ended, None),
+            stall_limit_s=self._stall_limit_s,
+            source_host=host,
+        )
+        route.connections[connection] = None
+
+    def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
+        """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
+        inodes = [inode_of(*pair) for pair in ends]
+        owners = self._owners.find(inodes)
+        for (source, called), inode in zip(ends, inodes, strict=True):
+            node = owners.get(inode) or self._node_at.get(source[0])
+            yield node or (CLIENT if inode_of(source, called) else None)
+
+    def _most_harmed(self, node: str) -> str:
+        """Return the peer with the worst links to a node: an unknown caller may be that peer, and must not get past."""
+
+        def harm(peer: str) -> tuple[bool, bool, float]:
+            there, back = self._links[peer, node], self._links[node, peer]
+            return "packets" in (there.cut, back.cut), there.cut is not None, there.extra_s
+
+        return max((peer for peer in self.real if peer != node), key=harm, default=CLIENT)
+
+    def close(self) -> None:
+        if self._watching:
+            self._watching.cancel()
+        for listener in self._listeners:
+            self._loop.remove_reader(listener)
+            listener.close()
+        super().close()
+
+
+def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
+    """Take the first free block of addresses on which make(block) can open its doors.
+
+    Returns (lock, doors): the block is leased until this descriptor is closed everywhere.
+    Raises ClusterError if no block is free.
+    """
+    reason = "other runs use them all"
+    for block in range(BLOCKS):
+        lock_fd = lock(block)
+        if lock_fd is None:
+            continue
+        try:
+            return lock_fd, make(block)
+        except OSError as error:  # another program listens there
+            reason = str(error)
+            os.close(lock_fd)
+    raise ClusterError(f"no addresses are free for the nodes: {reason}")
+
+
+def _hosts(block: int, first: int, ports: Ports) -> dict[str, str]:
+    return {node: f"{NETWORK}.{block}.{first + number}" for number, node in enumerate(ports, 1)}
+
+
+def _book(hosts: Mapping[str, str], ports: Ports) -> Book:
+    return {node: {name: (hosts[node], port) for name, port in of.items()} for node, of in ports.items()}
+
+
+def texts(book: Book) -> dict[str, dict[str, str]]:
+    """Return {node: {port's name: "ip:port"}}."""
+    return {node: {name: f"{host}:{port}" for name, (host, port) in of.items()} for node, of in book.items()}

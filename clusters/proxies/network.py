@@ -1,0 +1,222 @@
+"""All links of a cluster, and their faults."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.addresses import Address, Lease, Pair
+from crosswind.clusters.proxies.http2 import CLIENT_PREFACE, PING, SETTINGS, build
+from crosswind.clusters.proxies.links import CutKind, Link
+from crosswind.clusters.proxies.proxy import KEEPALIVE_LIMIT_S, Connection, Proxy
+
+CUT_SEEN_WITHIN_S = 2.0
+# After the first link has held traffic back, wait this much longer for the others: two heartbeats.
+CUT_SEEN_BY_ALL_S = 0.3
+# So many round trips are measured, and the shortest counts; through links that a fault slows, one is enough.
+ROUND_TRIPS = 3
+
+
+class Network:
+    """delays_s: {ordered pair of sites: delay one way}, 0 if missing. seed: decides the jitter."""
+
+    _stall_limit_s = KEEPALIVE_LIMIT_S
+    # How long a round trip may take on top of the links' delays before it counts as unanswered.
+    _round_trip_timeout_s = 1.0
+    _echo: asyncio.Server | None = None
+
+    def __init__(
+        self, lease: Lease, destinations: Mapping[str, Address], delays_s: Mapping[Pair, float], seed: int
+    ):
+        self._links: dict[Pair, Link] = {}
+        self._proxies: dict[Pair, Proxy] = {}
+        for a, b in lease.listeners:
+            for pair in ((a, b), (b, a)):
+                if pair not in self._links:
+                    rng = Random(f"{seed}/links/{pair[0]}->{pair[1]}")
+                    self._links[pair] = Link(*pair, delays_s.get(pair, 0.0), rng)
+        for (a, b), listener in lease.listeners.items():
+            self._proxies[a, b] = Proxy(listener, destinations[b], self._links[a, b], self._links[b, a])
+
+    async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> dict[str, Any]:
+        """Cut links; return the facts of CanCut when they have held traffic back, or after 2 s."""
+        links = [self._link(pair) for pair in pairs]
+        for pair in pairs:
+            both = (self._links[pair], self._links[pair[1], pair[0]])
+            if all(link.cut is None for link in both):
+                for link in both:
+                    link.mark()
+        for link in links:
+            link.cut = kind
+        self._obey(pairs)
+        await self._until_seen(links)
+        return self.facts(pairs)
+
+    async def mend(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        links = [self._link(pair) for pair in pairs]
+        facts = self.facts(pairs)
+        for link in links:
+            link.cut = None
+        self._obey(pairs)
+        return facts
+
+    async def _until_seen(self, links: Sequence[Link]) -> None:
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + CUT_SEEN_WITHIN_S
+        seen = 0
+        while loop.time() < deadline_s:
+            now_seen = sum(_has_held(link) for link in links)
+            if now_seen == len(links):
+                return
+            if now_seen and not seen:
+                deadline_s = min(deadline_s, loop.time() + CUT_SEEN_BY_ALL_S)
+            seen = now_seen
+            await asyncio.sleep(0.01)
+
+    def facts(self, pairs: Iterable[Pair]) -> dict[str, Any]:
+        """Return {"a->b": facts} of these links and their reverses."""
+        both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
+        links, doubts = [self._link(pair) for pair in both], self.doubts(list(both))
+        return {link.name: link.facts() | doubts for link in links}
+
+    def bypasses(self) -> list[str]:
+        """Return the ways around the links that were seen. Sites that know only the links' addresses have none."""
+        return []
+
+    def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        """Return {"doubt": why} if held or delayed bytes on these links prove no fault, else {}."""
+        return {}
+
+    async def delay(self, pairs: Sequence[Pair], extra_s: float, jitter_s: float) -> dict[str, Any]:
+        """Add to the links' own delay. Returns {}."""
+        for pair in pairs:
+            link = self._link(pair)
+            link.extra_s, link.jitter_s = extra_s, jitter_s
+            if extra_s:
+                link.delayed_bytes = 0
+        return {}
+
+    async def delayed(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        """Return {"a->b": {"delayed_bytes": int}} of the last delay. While it lasts, wait up to 2 s for a byte."""
+        links = [self._link(pair) for pair in pairs]
+        deadline_s = time.monotonic() + CUT_SEEN_WITHIN_S
+        while time.monotonic() < deadline_s:
+            if any(link.delayed_bytes or not link.extra_s for link in links):
+                break
+            await asyncio.sleep(0.01)
+        doubts = self.doubts(pairs)
+        return {link.name: {"delayed_bytes": link.delayed_bytes} | doubts for link in links}
+
+    async def round_trips_ms(self, pairs: Sequence[Pair]) -> list[float | None]:
+        """Return each pair's round trip, measured with an echo server at the end of its links; None: no
+        answer came."""
+        if self._echo is None:
+            self._echo = await asyncio.start_server(_echo, "127.0.0.1", 0)
+        address = self._echo.sockets[0].getsockname()
+        return list(await asyncio.gather(*(self._round_trip_ms(pair, address) for pair in pairs)))
+
+    async def _round_trip_ms(self, pair: Pair, echo: Address) -> float | None:
+        there, back = self._link(pair), self._link((pair[1], pair[0]))
+        connections = (self._proxies.get(pair) or self._proxies[pair[1], pair[0]]).connections
+        near, far = socket.socketpair()
+        far.setblocking(False)
+        reader, writer = await asyncio.open_connection(sock=near)
+        connection = Connection(
+            far,
+            echo,
+            there,
+            back,
+            lambda ended: connections.pop(ended, None),
+            stall_limit_s=self._stall_limit_s,
+            counted=False,
+        )
+        connections[connection] = None
+        trips_ms: list[float] = []
+        own_s = there.delay_s + back.delay_s
+        slowed_s = sum(link.extra_s + link.jitter_s for link in (there, back))
+        try:
+            async with asyncio.timeout(self._round_trip_timeout_s + (1 + ROUND_TRIPS) * own_s + slowed_s):
+                writer.write(CLIENT_PREFACE)
+                await asyncio.sleep(own_s)  # connecting takes a round trip
+                while len(trips_ms) < (1 if slowed_s else ROUND_TRIPS):
+                    ping = build(PING, len(trips_ms).to_bytes(8, "big"))
+                    began_s = time.monotonic()
+                    writer.write(ping)
+                    await reader.readuntil(ping)
+                    trips_ms.append((time.monotonic() - began_s) * 1e3)
+        except (OSError, TimeoutError, asyncio.IncompleteReadError):
+            return None
+        finally:
+            writer.close()
+            connection.reset()
+        return round(min(trips_ms), 3)
+
+    async def throttle(self, pairs: Sequence[Pair], rate_bytes_s: float | None) -> dict[str, Any]:
+        """Limit the links' bandwidth. None: no limit. Returns {}."""
+        for pair in pairs:
+            self._link(pair).rate_bytes_s = rate_bytes_s
+        return {}
+
+    async def reset(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        """Reset every connection between the sites. Facts: {"a->b": {"reset_connections": int}}."""
+        for pair in pairs:
+            self._link(pair)
+        facts = {}
+        for a, b in pairs:
+            connections = self._between([(a, b)])
+            for connection in connections:
+                connection.reset()
+            facts[f"{a}->{b}"] = {"reset_connections": len(connections)}
+        return facts
+
+    def still_harmed(self) -> list[str]:
+        left = {link.name: link.harms() for link in self._links.values()}
+        return [f"{link} is still harmed: {', '.join(harms)}" for link, harms in left.items() if harms]
+
+    def close(self) -> None:
+        for proxy in self._proxies.values():
+            proxy.close()
+        if self._echo is not None:
+            self._echo.close()
+
+    def _obey(self, pairs: Sequence[Pair]) -> None:
+        for connection in self._between(pairs):
+            connection.obey()
+
+    def _between(self, pairs: Iterable[Pair]) -> list[Connection]:
+        """Return every connection over these links, whichever side opened it."""
+        both = dict.fromkeys(p for a, b in pairs for p in ((a, b), (b, a)))
+        return [c for pair in both if pair in self._proxies for c in list(self._proxies[pair].connections)]
+
+    def _link(self, pair: Pair) -> Link:
+        link = self._links.get(pair)
+        if link is None:
+            raise ClusterError(
+                f"there is no link {pair[0]}->{pair[1]}; known sites: {', '.join(self._sites())}"
+            )
+        return link
+
+    def _sites(self) -> list[str]:
+        return sorted({site for pair in self._links for site in pair})
+
+
+async def _echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Echo HTTP/2's PING frames, which also pass a cut of messages."""
+    try:
+        await reader.readexactly(len(CLIENT_PREFACE))
+        writer.write(build(SETTINGS))
+        while data := await reader.read(64):
+            writer.write(data)
+    except (OSError, asyncio.IncompleteReadError):  # the measurement has ended
+        pass
+    writer.close()
+
+
+def _has_held(link: Link) -> bool:
+    facts = link.facts()
+    return bool(facts["held_bytes"] or facts["held_connections"])

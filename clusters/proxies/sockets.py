@@ -1,0 +1,127 @@
+"""The sockets of this machine, as the kernel lists them (man 7 sock_diag). Linux only; needs no root."""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from crosswind.clusters.machine.addresses import Address
+
+# Sets of states, from net/tcp_states.h. ENDED is FIN_WAIT2 and TIME_WAIT, which outlast a connection by a minute.
+ANY = 0xFFFFFFFF
+LISTENING = 1 << 10
+CONNECTED = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8
+ENDED = 1 << 5 | 1 << 6
+
+# linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h and linux/unix_diag.h
+_NETLINK_SOCK_DIAG, _TCPDIAG_GETSOCK, _SOCK_DIAG_BY_FAMILY = 4, 18, 20
+_REQUEST, _DUMP = 1, 0x300
+_ERROR, _DONE = 2, 3
+_HEADER = struct.Struct("=IHHII")
+_SHOW_NAME_PEER_ICONS = 0x1 | 0x4 | 0x8
+_NAME, _PEER, _ICONS = 0, 2, 3
+_NOWHERE = ("0.0.0.0", 0)
+
+
+class Inet(NamedTuple):
+    """A TCP or UDP socket. inode: 0 if no process holds it."""
+
+    inode: int
+    local: Address
+    remote: Address
+
+
+class Unix(NamedTuple):
+    """A Unix socket with a name, which begins with @ if it is abstract. An accepted socket has its listener's name.
+
+    callers: the inodes at the other end of its connection, or of the connections that it has yet to accept
+    """
+
+    inode: int
+    name: str
+    datagrams: bool
+    callers: tuple[int, ...]
+
+
+def inode_of(local: Address, remote: Address) -> int:
+    """Return the inode of the TCP socket with these IPv4 addresses, or 0 if it is closed."""
+    request = struct.pack("=BBxxI", socket.AF_INET, socket.IPPROTO_TCP, ANY) + _ends(local, remote)
+    try:
+        return _inet(next(_ask(_SOCK_DIAG_BY_FAMILY, 0, request))).inode
+    except FileNotFoundError:
+        return 0
+
+
+def tcp(states: int, *, local_port: int = 0, remote_port: int = 0) -> list[Inet]:
+    """Return the TCP sockets in these states. Port 0 matches all ports."""
+    # This older request lists IPv4 and IPv6 in one walk of the kernel's table.
+    ends = _ends((_NOWHERE[0], local_port), (_NOWHERE[0], remote_port))
+    request = bytes(4) + ends + struct.pack("=II", states, 0)
+    return [_inet(answer) for answer in _ask(_TCPDIAG_GETSOCK, _DUMP, request)]
+
+
+def udp() -> Iterator[Inet]:
+    """Yield the UDP sockets that have a port."""
+    for family in (socket.AF_INET, socket.AF_INET6):
+        request = struct.pack("=BBxxI", family, socket.IPPROTO_UDP, ANY) + _ends(_NOWHERE, _NOWHERE)
+        yield from map(_inet, _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request))
+
+
+def unix() -> Iterator[Unix]:
+    """Yield the Unix sockets that have a name."""
+    request = struct.pack("=BxxxIIIII", socket.AF_UNIX, ANY, 0, _SHOW_NAME_PEER_ICONS, ANY, ANY)
+    for answer in _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request):
+        kind, inode = struct.unpack_from("=xBxxI", answer)
+        attributes, at = {}, 16
+        while at < len(answer):
+            size, key = struct.unpack_from("=HH", answer, at)
+            attributes[key] = answer[at + 4 : at + size]
+            at += _aligned(size)
+        if name := attributes.get(_NAME):
+            callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
+            text = name.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
+            yield Unix(inode, text, kind == socket.SOCK_DGRAM, tuple(callers))
+
+
+def _ends(local: Address, remote: Address) -> bytes:
+    """Return a struct inet_diag_sockid."""
+    hosts = (socket.inet_aton(host) for host, _ in (local, remote))
+    return struct.pack("!HH16s16sIII", local[1], remote[1], *hosts, 0, ANY, ANY)
+
+
+def _inet(answer: bytes) -> Inet:
+    """Read a struct inet_diag_msg."""
+    family, local_port, remote_port, local, remote = struct.unpack_from("!BxxxHH16s16s", answer)
+    (inode,) = struct.unpack_from("=I", answer, 68)
+    return Inet(inode, (_host(family, local), local_port), (_host(family, remote), remote_port))
+
+
+def _host(family: int, packed: bytes) -> str:
+    """Return an address as text; as IPv4 if an IPv6 socket uses that, as Java's do."""
+    if family == socket.AF_INET:
+        return socket.inet_ntoa(packed[:4])
+    return socket.inet_ntop(socket.AF_INET6, packed).removeprefix("::ffff:")
+
+
+def _ask(kind: int, flags: int, request: bytes) -> Iterator[bytes]:
+    """Yield the kernel's answers. Raises OSError if it refuses."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
+        kernel.send(_HEADER.pack(_HEADER.size + len(request), kind, _REQUEST | flags, 0, 0) + request)
+        while True:
+            answers, at = kernel.recv(65536), 0
+            while at < len(answers):
+                size, said, *_ = _HEADER.unpack_from(answers, at)
+                answer = answers[at + _HEADER.size : at + size]
+                if said in (_ERROR, _DONE):
+                    if code := -struct.unpack_from("=i", answer)[0]:
+                        raise OSError(code, f"sock_diag: {os.strerror(code)}")
+                    return
+                yield answer
+                at += _aligned(size)
+
+
+def _aligned(size: int) -> int:
+    return (size + 3) & ~3

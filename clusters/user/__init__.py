@@ -1,0 +1,1 @@
+"""Clusters of a system that a user's class describes."""

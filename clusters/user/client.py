@@ -1,0 +1,164 @@
+"""Calls a user's own code: methods that are `async` or not, and clients that may fail in any way."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import http.client
+import inspect
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+from crosswind.clusters.user.client_routes import GIVEN, ClientRoutes
+from crosswind.clusters.user.options import Options
+from crosswind.system.interface import Fail, Node
+
+# After these nobody knows whether the operation happened. HTTPException: a server that ends in mid-answer.
+UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
+# Enough for every client of a run and for those that still wait for an answer after their timeout.
+THREADS = 1000
+
+
+class Calls:
+    """Runs a user's functions: coroutines in the event loop, others in threads."""
+
+    def __init__(self) -> None:
+        self._threads = ThreadPoolExecutor(THREADS, "user-code")
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        if inspect.iscoroutinefunction(function):
+            return await function(*arguments)
+        return await asyncio.wrap_future(self.in_thread(function, *arguments))
+
+    def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
+        return self._threads.submit(contextvars.copy_context().run, _guarded, function, *arguments)
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _guarded(function: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return function(*arguments)
+    except StopIteration as error:  # a future cannot carry it, and would never be done
+        raise RuntimeError("StopIteration").with_traceback(error.__traceback__) from None
+
+
+class UserClient:
+    """One logical client: the methods of a system's Client, with a timeout, as coroutines.
+
+    After each `Fail` it connects anew, so that clients find the leader of a system whose followers refuse
+    requests.
+    uncertain: exceptions after which nobody knows whether the operation happened
+    """
+
+    ask_twice = False
+    index: int | None = None  # no log index is known
+
+    def __init__(
+        self,
+        make: type[Any],
+        nodes: Mapping[str, Node],
+        calls: Calls,
+        *,
+        first: str,
+        turn: Callable[[str], str],
+        options: Options,
+        routes: ClientRoutes,
+    ) -> None:
+        """first: the node to begin with. turn(node): the node to go on with after that one raised Fail."""
+        self.uncertain = (*UNCERTAIN, *options.uncertain)
+        self._make, self._nodes, self._calls = make, nodes, calls
+        self._at, self._turn, self._options, self._routes = first, turn, options, routes
+        self._asked = first
+        self._client: Any = None
+        self._running: Future[Any] | None = None
+        # A constructor may need the event loop where the client is written for it.
+        self._is_async = any(
+            inspect.iscoroutinefunction(getattr(make, name, None))
+            for name in dir(make)
+            if not name.startswith("_")
+        )
+
+    @property
+    def node(self) -> str:
+        """The node that the client says it talks to, or the one that it was told to."""
+        said = getattr(self._client, "node", None)
+        return said.name if isinstance(said, Node) else self._asked
+
+    async def open(self, deadline_s: float) -> None:
+        """Does nothing: each operation connects if there is no connection."""
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        """Return one of the client's operations as a coroutine function."""
+
+        async def operate(*arguments: Any) -> Any:
+            self._asked = self._at
+            given = GIVEN.set(self._at)
+            try:
+                async with asyncio.timeout(self._options.timeout_of(name)):
+                    return await self._operate(name, arguments)
+            finally:
+                GIVEN.reset(given)
+
+        return operate
+
+    async def _operate(self, name: str, arguments: tuple[Any, ...]) -> Any:
+        refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
+        try:
+            client = await self._connected()
+            return await self._call(getattr(client, name), *arguments)
+        except Exception as error:
+            # If both lists have one of its classes, the most specific class decides.
+            listed = next(
+                (kind for kind in type(error).__mro__ if kind in (*refusals, *self.uncertain)), None
+            )
+            if listed is None:
+                error.add_note(
+                    "This ended the run, since it looks like a bug in the client. If it only means that an answer"
+                    f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
+                    " happen, add it to `failed` or raise crosswind.Fail."
+                )
+            if listed not in refusals:
+                raise
+            self._at = self._turn(self._at)
+            await self.close()
+            raise error if isinstance(error, Fail) else Fail(describe(error)) from None
+
+    async def _connected(self) -> Any:
+        if self._client is None:
+            try:
+                self._client = await self._call(self._make, self._nodes[self._at], self._routes.nodes())
+            except self.uncertain as error:  # nothing was asked yet
+                raise Fail(f"no connection to {self._at}: {describe(error)}") from None
+        return self._client
+
+    async def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        if self._is_async:
+            result = function(*arguments)
+            return await result if inspect.isawaitable(result) else result
+        self._running = self._calls.in_thread(function, *arguments)
+        return await asyncio.wrap_future(self._running)
+
+    async def close(self) -> None:
+        client, self._client = self._client, None
+        close = getattr(client, "close", None)
+        if close is None:
+            return
+        if self._is_async:
+            with contextlib.suppress(Exception):
+                await self._call(close)
+        elif self._running is not None:
+            # Not before its last operation has returned: the descriptor could be another connection's by
+            # then.
+            self._running.add_done_callback(lambda _: self._close_in_thread(close))
+
+    def _close_in_thread(self, close: Callable[[], Any]) -> None:
+        with contextlib.suppress(RuntimeError):  # the run has ended
+            self._calls.in_thread(close)
+
+
+def describe(error: BaseException) -> str:
+    return " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")[:200]

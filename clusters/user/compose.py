@@ -1,0 +1,327 @@
+"""A user's own Docker Compose file as a cluster: some of its services are the nodes (system/interface.py).
+
+Each run starts a copy of the file (compose_copy.py) and cuts links from outside of the nodes (cuts.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from ipaddress import ip_address, ip_interface
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.container import compose_copy
+from crosswind.clusters.container.compose_copy import Member
+from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
+from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
+from crosswind.clusters.container.sidecar import Side, image, service
+from crosswind.clusters.disks.of_nodes import Disks, HasDisks
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.slots import Slot
+from crosswind.clusters.machine.supervisor_client import Supervision
+from crosswind.clusters.netns.cuts import Place
+from crosswind.clusters.netns.network import ContainerLinks
+from crosswind.clusters.orchestrator import compose
+from crosswind.clusters.orchestrator.deployment import free_slot
+from crosswind.clusters.proxies.links import CutKind
+from crosswind.clusters.user.base import Described, Facts
+from crosswind.system.interface import Address, Node
+
+# Images may have to be pulled or built.
+UP_WITHIN_S = 900.0
+NUMBER_LABEL = "com.docker.compose.container-number"
+# How a container may end that was asked to: by itself, or by the signal (SIGINT or SIGTERM).
+GRACEFUL = (0, 130, 143)
+# Connections to a node that does not run are refused at once, whoever has its address now.
+NOWHERE = "127.0.0.1:1"
+
+
+@dataclass
+class _Project:
+    """A running cluster: its containers, and the faults between them.
+
+    names:     {node: its container}
+    members:   {node: service and number}
+    followers: {node: containers that live in its network}
+    """
+
+    engine: Engine
+    slot: Slot
+    links: ContainerLinks
+    containers: Containers
+    names: dict[str, str]
+    members: dict[str, Member] = field(default_factory=dict)
+    followers: dict[str, list[str]] = field(default_factory=dict)
+    supervision: Supervision | None = None
+
+
+class ComposeCluster(Described, HasDisks):
+    """The containers of a user's Compose file. Verbs and facts are as nemesis/nemesis.py has them.
+
+    Clients run on this machine and reach every node at all times.
+    disks: whether the nodes' volumes are on disks that can lose power (disks/), for the faults that need it
+    """
+
+    name = "compose"
+    in_containers = True
+    capabilities = frozenset({"cut", "pause", "kill", "delay", "power", "disk", "disk-files"})
+
+    def __init__(
+        self,
+        system: type[Any],
+        seed: int,
+        nodes: Sequence[str],
+        *,
+        data_dir: Path,
+        disks: bool = False,
+    ) -> None:
+        super().__init__(system, seed, nodes)
+        self._seed, self._data_dir = seed, data_dir.absolute()
+        self._up: _Project | None = None
+        self._finding = asyncio.Lock()
+        self._disks = Disks(private=False) if disks else None
+
+    @staticmethod
+    def check(system: type[Any]) -> None:
+        """Raise ClusterError if there is no Docker engine, or if the file cannot be used."""
+        engine = Engine()
+        try:
+            users = compose_copy.read(system)
+            compose_copy.members(getattr(system, "nodes", None), users)
+            compose_copy.check_data(users)
+            image(engine)
+        finally:
+            engine.close()
+
+    # Starting and stopping.
+
+    async def start(self) -> None:
+        """Return when every node is ready, one of them leads (if the system has leaders), and `prepare` has
+        succeeded. Raises ClusterError, which shows the last lines of a node's log."""
+        if self._up is not None:
+            raise ClusterError("the cluster has already been started")
+        engine = await asyncio.to_thread(Engine)
+        slot = await asyncio.to_thread(free_slot, engine)
+        names: dict[str, str] = {}
+        containers = Containers(engine, names.__getitem__, self._started, _ending)
+        side = f"{slot.project}-{compose_copy.SIDE}-1"
+        links = ContainerLinks((Side(side), Side(side)), self._seed)
+        self._up = up = _Project(engine, slot, links, containers, names)
+        self.starts, self.exits = containers.starts, containers.exits
+        try:
+            up.supervision = await host.watch(self._data_dir, slot=slot, own=True)
+            await self._create(up)
+            self.starts |= dict.fromkeys(self.nodes, 1)
+            await self.start_nodes(self.nodes)
+            await self._until_usable()
+            if self._disks:
+                await self._disks.sync()  # what was set up is old when the faults begin
+                for node in self.nodes:
+                    if not any(files for _, _, files in os.walk(self._data_dir / node / "disk")):
+                        raise ClusterError(
+                            f"{node} has no files in its volumes to lose; mount one at its data directory"
+                        )
+        except BaseException:
+            await self.stop()
+            raise
+
+    async def _create(self, up: _Project) -> None:
+        """Start all containers of a copy of the file, in the order that the file demands."""
+        users = await asyncio.to_thread(compose_copy.read, type(self._system))
+        up.members = compose_copy.members(self.nodes, users)
+        copy = compose_copy.make(
+            users,
+            up.members,
+            self._system.ports.values(),
+            keep_ports=getattr(self._system, "keep_ports", False),
+            side=service(await asyncio.to_thread(image, up.engine)),
+        )
+        if self._disks:
+            disks = {node: self._data_dir / node / "disk" for node in self.nodes}
+            await self._disks.mount(disks)
+            compose_copy.put_on_disks(copy, up.members, disks)
+        file = self._data_dir / "compose.json"
+        file.write_text(json.dumps(copy, indent=2))
+        options = ["--env-file", os.devnull, "-p", up.slot.project, "up", "--detach", "--build"]
+        await compose.run([file], options, {}, UP_WITHIN_S)
+        await self._find(up)
+
+    async def stop(self) -> None:
+        """Remove every container, network and volume of this run. Idempotent."""
+        up, self._up = self._up, None
+        if up is None:
+            return
+        await self._end_user_code()
+        try:
+            await up.links.close()
+            await asyncio.to_thread(up.engine.remove_project, up.slot.project)
+        finally:
+            if self._disks:
+                await self._disks.unmount()
+            if up.supervision is not None:
+                await up.supervision.close()
+            up.slot.release()
+            up.engine.close()
+
+    async def failure(self) -> ClusterError:
+        """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
+        # Faults of disks may end nodes.
+        return await (self._disks or self._running("failure").containers).failure()
+
+    async def save_logs(self, into: Path) -> None:
+        """Copy the nodes' output to into/<node>/stdout.log and stderr.log, and write into/lag.jsonl and
+        into/exits.jsonl."""
+        if self._up is not None:
+            await self._up.containers.note_exits()
+            for node, container in self._up.names.items():
+                (into / node).mkdir(parents=True, exist_ok=True)
+                stdout, stderr = await self._up.engine.logs(container)
+                (into / node / "stdout.log").write_bytes(stdout)
+                (into / node / "stderr.log").write_bytes(stderr)
+        host.save_records(self._data_dir, into, self.exits)
+
+    # Links.
+
+    async def still_harmed(self) -> list[str]:
+        up = self._running("still_harmed")
+        return [
+            *await up.links.still_harmed(),
+            *await up.containers.still_frozen(self.nodes),
+            *await self.harmed_disks(),
+        ]
+
+    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
+        return await self._running("cut").links.cut(links)
+
+    async def mend(self, links: Sequence[Pair]) -> Facts:
+        return await self._running("mend").links.mend(links)
+
+    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
+        return await self._running("delay").links.delay(links, extra_ms, jitter_ms)
+
+    async def undelay(self, links: Sequence[Pair]) -> Facts:
+        return await self._running("undelay").links.undelay(links)
+
+    # Containers.
+
+    async def pause(self, nodes: Sequence[str]) -> Facts:
+        return await self._running("pause").containers.pause(nodes)
+
+    async def resume(self, nodes: Sequence[str]) -> Facts:
+        return await self._running("resume").containers.resume(nodes)
+
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+        up = self._running("kill")
+        facts = await up.containers.kill(nodes)
+        await self._find(up)
+        return facts
+
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        up = self._running("stop_nodes")
+        facts = await up.containers.stop(nodes)
+        await self._find(up)
+        for of in facts.values():
+            if of["exit_code"] in GRACEFUL:
+                of["exit_code"] = 0
+        return facts
+
+    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+        """Start what does not run; return once it is ready."""
+        up = self._running("start_nodes")
+        facts = await up.containers.start(nodes)
+        for follower in [each for node in nodes if not facts[node]["was_pid"] for each in up.followers[node]]:
+            await up.engine.stop(follower, STOPPED_WITHIN_S)  # it is still in the network that the node had
+            await up.engine.start(follower)
+        await asyncio.gather(*(self._until_ready(up, node) for node in nodes))
+        return facts
+
+    async def _runs(self, node: str) -> bool:
+        up = self._running("start_nodes")
+        return (await up.engine.condition(up.names[node])).runs
+
+    async def _start_node(self, name: str) -> Facts:
+        return await self._running("start_nodes").containers.start([name])
+
+    async def _started(self, node: str, condition: Condition) -> None:
+        await self._find(self._running("start_nodes"))
+
+    async def _until_ready(self, up: _Project, node: str) -> None:
+        container = up.names[node]
+
+        async def ready() -> bool:
+            condition = await up.engine.condition(container)
+            if not condition.runs:
+                raise ClusterError(f"{node} ended with code {condition.exit_code} while starting")
+            return await self._ready(self._direct[node])
+
+        try:
+            await self._until(ready, lambda: f"{node} is not ready")
+        except ClusterError as error:
+            raise ClusterError(f"{error}{await up.engine.last_lines(container)}") from None
+
+    async def _find(self, up: _Project) -> None:
+        """Find out where the nodes are, since a container may get another address whenever it starts, also the one
+        that another node had before."""
+        async with self._finding:
+            found = {}
+            for facts in await up.engine.containers(up.slot.project):
+                labels = facts["Config"]["Labels"]
+                found[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = facts
+            places = {}
+            for node, member in up.members.items():
+                facts = found.pop(member)
+                up.names[node] = _name(facts)
+                up.followers[node] = [
+                    _name(other)
+                    for other in found.values()
+                    if other["HostConfig"]["NetworkMode"] == f"container:{facts['Id']}"
+                ]
+                if facts["State"]["Running"]:
+                    places[node] = Place.of(facts)
+                addresses = {name: _address(facts, port) for name, port in self._system.ports.items()}
+                self._direct[node] = Node(node, self._data_dir / node, addresses, addresses)
+            others = [address for facts in found.values() for address in Place.of(facts).addresses.values()]
+            await up.links.move(places, others)
+
+    def _running(self, verb: str) -> _Project:
+        if self._up is None:
+            raise ClusterError(f"`{verb}` needs a running cluster")
+        return self._up
+
+
+async def _ending(node: str) -> None:
+    """Do nothing: the rules end with the node."""
+
+
+def _name(facts: Facts) -> str:
+    return str(facts["Name"]).removeprefix("/")
+
+
+def _address(facts: Facts, port: int) -> Address:
+    """Return where clients on this machine reach a port of a container: at its own address if this machine is in its
+    network, else where the port is published (Docker Desktop)."""
+    settings = facts["NetworkSettings"]
+    if facts["State"]["Running"]:
+        for network in settings["Networks"].values():
+            if network["IPAddress"] and _is_neighbour(network["IPAddress"], network["IPPrefixLen"]):
+                return Address(f"{network['IPAddress']}:{port}")
+        for binding in settings["Ports"].get(f"{port}/tcp") or ():
+            return Address(f"127.0.0.1:{binding['HostPort']}")
+    return Address(NOWHERE)
+
+
+def _is_neighbour(address: str, prefix_length: int) -> bool:
+    """Return whether this machine has an address in that network."""
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        try:
+            probe.connect((address, 9))  # sends nothing
+        except OSError:
+            return False
+        return ip_address(probe.getsockname()[0]) in ip_interface(f"{address}/{prefix_length}").network

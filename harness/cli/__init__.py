@@ -1,0 +1,161 @@
+"""The `crosswind` command."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from importlib import import_module
+from importlib.metadata import version
+
+from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError, Parser
+from crosswind.harness.errors import ExecutorError, PlanError
+from crosswind.reports.record import RecordError
+
+
+@dataclass(frozen=True, slots=True)
+class Command:
+    """A subcommand. module: holds the functions `add` (adds a parser's arguments) and `run` (options -> exit
+    code); imported only when the command is used, since judging a file needs no cluster."""
+
+    name: str
+    help: str
+    description: str
+    module: str
+    add: str
+    run: str
+
+
+COMMANDS = (
+    Command(
+        "new",
+        "a file that describes your system, to start from",
+        "Writes an example that runs as it is, with comments on what to put in its place.",
+        "crosswind.harness.cli.new",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "systems",
+        "the systems that can be tested at once",
+        "List the systems that Crosswind describes: version here, workloads and faults.",
+        "crosswind.harness.cli.systems",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "judge",
+        "judge saved runs, or histories of any system",
+        "Judge saved run directories again with their own checkers, or any history file with --model.",
+        "crosswind.harness.cli.judge",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "report",
+        "open the report of the newest run, or of another",
+        "Print the path of a run's report, and open it if there is a browser.",
+        "crosswind.harness.cli.report",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "plot",
+        "draw latency, throughput and terms, or transactions, into files",
+        "Draw a run's latency, throughput and terms with matplotlib, and what its transactions depend on.",
+        "crosswind.harness.cli.plot",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "sweep",
+        "run many seeds in the simulator",
+        "Run seed after seed in the simulator and stop at the first violation. Exit codes: 0 no violation,"
+        " 1 violations, 2 the planted bug was not found, 3 no run could have shown a violation.",
+        "crosswind.harness.cli.sweep",
+        "add_sweep_arguments",
+        "run_sweep",
+    ),
+    Command(
+        "shrink",
+        "reduce a failing run to the faults it needs",
+        "Find the smallest schedule with which a run still fails. For a simulated run, also write a regression test.",
+        "crosswind.harness.cli.replay",
+        "add_shrink_arguments",
+        "run_shrink",
+    ),
+    Command(
+        "replay",
+        "repeat a simulated run step by step",
+        "Repeat a simulated run and compare the traces.",
+        "crosswind.harness.cli.replay",
+        "add_replay_arguments",
+        "run_replay",
+    ),
+    Command(
+        "disk",
+        "a directory that loses unsynced data when the power goes off",
+        "Put a directory on a disk that can lose power, be slow, fail or be full, to test a program of yours."
+        " See docs/power-loss.md.",
+        "crosswind.harness.cli.disk",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "fault",
+        "inject one fault into your running containers or processes, and heal it",
+        "Inject one fault into containers or processes that run already, print the evidence, and heal it. See"
+        " docs/faults.md.",
+        "crosswind.harness.cli.fault",
+        "add_arguments",
+        "run",
+    ),
+    Command(
+        "mutants",
+        "measure how soon planted bugs are found",
+        "Search for each planted bug (mutant) from several seeds: with all checks, and with the clients'"
+        " history alone.",
+        "crosswind.harness.cli.sweep",
+        "add_mutant_arguments",
+        "run_mutants",
+    ),
+)
+
+
+def main(argv: Sequence[str] | None = None) -> int:
+    """Run a command and return its exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input."""
+    words = sys.argv[1:] if argv is None else list(argv)
+    try:
+        options = _parser(words[0] if words else "").parse_args(words)
+    except SystemExit as stop:  # argparse has printed the error
+        return EXIT_BAD_INPUT if stop.code else 0
+    except KeyboardInterrupt:  # while the command's modules were imported
+        return 130
+    try:
+        return int(options.act(options))
+    except (RecordError, PlanError, OptionError, ExecutorError) as error:
+        print(f"crosswind: {error}", file=sys.stderr)
+        return EXIT_BAD_INPUT
+    except KeyboardInterrupt:
+        return 130
+    except BrokenPipeError:
+        return 0
+
+
+def _parser(asked: str) -> argparse.ArgumentParser:
+    """Make a parser of all commands, with the arguments of the one that is used."""
+    parser = Parser(
+        prog="crosswind",
+        description="Tests distributed systems under faults. pytest starts a run:"
+        " pytest --workload=append --nemesis=partition",
+    )
+    parser.add_argument("--version", action="version", version=f"crosswind {version('crosswind')}")
+    verbs = parser.add_subparsers(required=True, metavar="COMMAND")
+    for command in COMMANDS:
+        verb = verbs.add_parser(command.name, help=command.help, description=command.description)
+        if command.name == asked:
+            module = import_module(command.module)
+            getattr(module, command.add)(verb)
+            verb.set_defaults(act=getattr(module, command.run))
+    return parser

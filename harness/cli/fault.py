@@ -1,0 +1,100 @@
+"""`crosswind fault`: one fault, in containers or processes that run already."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+
+from crosswind.checkers.cli import OptionError, duration_s
+from crosswind.clusters.machine.supervisor_client import python_env
+
+BY_S = (0.001, 10.0)
+OF_LINKS = {
+    "partition": "cut all traffic between containers",
+    "latency": "delay all traffic between containers",
+}
+OF_NODES = {
+    "pause": "stop containers or processes, and let them go on",
+    "kill": "end them with SIGKILL; containers are started again",
+    "stop": "end them with SIGTERM; containers are started again",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Asked:
+    """A fault.
+
+    sides:     the containers or processes; for faults of links those at one end, and those at the other
+    processes: they are processes
+    by_ms:     for latency, each way
+    for_s:     None: until the command ends
+    """
+
+    kind: str
+    sides: Sequence[Sequence[str]]
+    processes: bool = False
+    by_ms: float = 0.0
+    for_s: float | None = None
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    kinds = parser.add_subparsers(required=True, metavar="KIND", dest="kind")
+    for kind, text in (OF_LINKS | OF_NODES).items():
+        verb = kinds.add_parser(kind, help=text, description=text)
+        if kind in OF_LINKS:
+            verb.add_argument(
+                "--between",
+                nargs=2,
+                required=True,
+                metavar="CONTAINER",
+                help="the two sides; one side may be several containers: A,B",
+            )
+        else:
+            which = verb.add_mutually_exclusive_group(required=True)
+            which.add_argument("--node", metavar="CONTAINER", help="a container, or several: A,B")
+            which.add_argument("--process", metavar="ID", help="a process, by its id or its program's name")
+        if kind == "latency":
+            verb.add_argument("--by", type=duration_s, required=True, metavar="TIME", help="each way: 100ms")
+        verb.add_argument(
+            "--for", type=duration_s, dest="for_s", metavar="TIME", help="such as 10s; default: until Ctrl-C"
+        )
+
+
+def run(options: argparse.Namespace) -> int:
+    """Have another process inject the fault. It heals when this one ends, however that comes."""
+    asked = json.dumps(asdict(_asked(options)))
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    guardian = subprocess.Popen(
+        [sys.executable, "-m", "crosswind.harness.cli.fault_process", asked],
+        stdin=subprocess.PIPE,
+        env=python_env(os.environ),
+        start_new_session=True,
+    )
+    assert guardian.stdin is not None
+    try:
+        return guardian.wait()
+    except KeyboardInterrupt:
+        guardian.stdin.close()
+        return guardian.wait()
+
+
+def _asked(options: argparse.Namespace) -> Asked:
+    """Raises OptionError."""
+    words = vars(options)
+    process, by_s = words.get("process"), words.get("by", BY_S[0])
+    sides = [side.split(",") for side in words.get("between") or [process or options.node]]
+    if not all(word for side in sides for word in side):
+        raise OptionError(f"{','.join(map(','.join, sides))!r}: expected names with commas between them")
+    if not BY_S[0] <= by_s <= BY_S[1]:
+        raise OptionError(f"--by={by_s:g}s: expected a time from 1ms to 10s")
+    if options.for_s == 0:
+        raise OptionError("--for=0: expected a time such as 10s")
+    if process and options.for_s and options.kind != "pause":
+        raise OptionError(f"--for: a process does not come back after {options.kind}; leave --for out")
+    return Asked(options.kind, sides, bool(process), by_s * 1e3, options.for_s)

@@ -1,0 +1,119 @@
+"""The commands `crosswind shrink` and `crosswind replay`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shutil
+import sys
+import time
+from dataclasses import replace
+from pathlib import Path
+
+from crosswind.checkers.cli import EXIT_CODES, duration_s
+from crosswind.checkers.verdict import Validity
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.commands import pasteable
+from crosswind.harness.run import RUNS, again
+from crosswind.harness.search import saved
+from crosswind.harness.search.repeat import OnProcesses
+from crosswind.harness.search.replay import PartedError, replay
+from crosswind.harness.search.shrink import CannotShrinkError, Shrunk, shrink
+
+SIMULATOR_LIMIT_S = 60.0
+PROCESSES_LIMIT_S = 900.0
+
+TEST = '''"""Fails as long as the simulator finds {kind} with this schedule, or any other violation."""
+
+from crosswind.harness.replay import found_again
+
+SCHEDULE = r"""
+{schedule}
+"""
+
+
+def test_{name}() -> None:
+    found = found_again(SCHEDULE)
+    assert not found.findings, f"with seed {{found.plan.seed}}: {{found.findings[0]}}"
+'''
+
+
+def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("run", type=Path, help="the run directory of a failing run")
+    parser.add_argument(
+        "--limit",
+        type=duration_s,
+        help="time at most (default: 60s of CPU time in the simulator, 15m on real processes)",
+    )
+    parser.add_argument(
+        "--test",
+        type=Path,
+        metavar="FILE",
+        help="simulator: where to write the pytest file (default: in the new run directory)",
+    )
+
+
+def run_shrink(options: argparse.Namespace) -> int:
+    """Return the exit code: 0 done, 1 the run shows no violation. Raises RecordError."""
+    was = saved.of_run(options.run, simulated=False)
+    try:
+        if was.tuning is None:
+            return _shrink_on_processes(was, options.limit or PROCESSES_LIMIT_S)
+        shrunk = shrink(was, options.limit or SIMULATOR_LIMIT_S)
+    except CannotShrinkError as error:
+        print(f"crosswind: {error}", file=sys.stderr)
+        return 1
+    left = shrunk.saved
+    result = again(left.plan, RUNS, left.schedule, left.tuning)
+    test = options.test or result.directory / f"test_{_name(left)}.py"
+    test.write_text(_test(left), encoding="utf-8")
+    print(_told(shrunk, "CPU s"))
+    print(f"  run:    {os.path.relpath(result.directory)}")
+    print(f"  test:   {pasteable(f'pytest {os.path.relpath(test)}')}")
+    return 0
+
+
+def _shrink_on_processes(was: saved.Saved, limit_s: float) -> int:
+    """Shrink with real runs, of which only the smallest that shows the violation is kept."""
+    with temporary() as scratch:
+        repeat = OnProcesses(Path(scratch))
+        shrunk = shrink(was, limit_s, repeat, time.monotonic)
+        assert repeat.shown is not None
+        kept = RUNS / repeat.shown.name
+        shutil.move(repeat.shown, kept)
+    print(_told(shrunk, "s"))
+    print(f"  run:    {os.path.relpath(kept)}")
+    plan = replace(shrunk.saved.plan, schedule=os.path.relpath(kept))
+    print(f"  again:  {pasteable(plan.command)}")
+    return 0
+
+
+def _told(shrunk: Shrunk, unit: str) -> str:
+    kind, took = shrunk.saved.kinds[0], f"{shrunk.tries} runs, {shrunk.took_s:.1f} {unit}"
+    steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.nemesis} {s.target}" for s in shrunk.saved.schedule]
+    return "\n".join([f"{kind} needs {shrunk.after} of {shrunk.before} faults ({took})", *steps])
+
+
+def _test(left: saved.Saved) -> str:
+    text = json.dumps(left.to_json(), indent=1)
+    return TEST.format(kind=left.kinds[0], schedule=text, name=_name(left))
+
+
+def _name(left: saved.Saved) -> str:
+    return f"{left.kinds[0]}_seed_{left.plan.seed}".replace("-", "_")
+
+
+def add_replay_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("run", type=Path, help="the run directory of a run of the simulator")
+
+
+def run_replay(options: argparse.Namespace) -> int:
+    """Return the run's own exit code, or 1 if it took other steps. Raises RecordError."""
+    try:
+        result = replay(options.run)
+    except PartedError as error:
+        print(f"crosswind: the replay took other steps than the run: {error}", file=sys.stderr)
+        return EXIT_CODES[Validity.NO]
+    print(f"same trace, verdict {result.validity.value}: {os.path.relpath(result.directory)}")
+    return EXIT_CODES[result.validity]

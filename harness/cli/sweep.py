@@ -1,0 +1,332 @@
+"""The commands `crosswind sweep` and `crosswind mutants`."""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import shlex
+import sys
+import time
+from collections.abc import Sequence
+from concurrent.futures import Executor
+from contextlib import AbstractContextManager
+from pathlib import Path
+
+from crosswind.checkers.cli import EXIT_CODES, OptionError, duration_s
+from crosswind.checkers.verdict import Validity
+from crosswind.checkers.words import count
+from crosswind.harness.commands import pasteable
+from crosswind.harness.errors import PlanError
+from crosswind.harness.plan import SIMULATOR, full_name, known
+from crosswind.harness.run import RUNS, run_plan
+from crosswind.harness.search.executors import on_dask, processes
+from crosswind.harness.search.sweep import CONCURRENCY, NEMESES, RATE, WORKLOADS, Campaign, Tally, sweep
+from crosswind.nemesis import NEMESES as ALL_NEMESES
+from crosswind.system.orchestrator.mutants import MUTANTS, Mutant, MutantError, resolve
+from crosswind.workloads import WORKLOADS as ALL_WORKLOADS
+
+SHOW_EVERY_S = 1.0
+# Failures that get a run directory.
+KEEP = 5
+MUTANT_NAMES = "a name or id from `crosswind mutants --list`, or FILE.py:VARIABLE for a bug of your own"
+
+
+def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--seeds", type=int, default=1000, metavar="N", help="how many to run (default 1000)")
+    parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first one (default 1)")
+    parser.add_argument(
+        "--workload",
+        action="append",
+        metavar="NAME",
+        help=f"what the clients do; repeated: the seeds take turns (default {', '.join(WORKLOADS)})",
+    )
+    parser.add_argument(
+        "--nemesis",
+        default=",".join(NEMESES),
+        metavar="NAMES",
+        help=f"faults, separated by commas (default {','.join(NEMESES)})",
+    )
+    parser.add_argument("--mutant", metavar="NAME", help=f"plant this bug into the system: {MUTANT_NAMES}")
+    parser.add_argument(
+        "--nodes",
+        type=int,
+        metavar="N",
+        help="control-plane nodes: 1, 3 or 5 (default 3, and 5 for some seeds)",
+    )
+    parser.add_argument(
+        "--rate", type=float, default=RATE, metavar="N", help=f"operations a second (default {RATE:g})"
+    )
+    parser.add_argument(
+        "--concurrency", type=int, default=CONCURRENCY, metavar="N", help=f"clients (default {CONCURRENCY})"
+    )
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes (default 1)")
+    parser.add_argument(
+        "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
+    )
+    parser.add_argument(
+        "--time", type=duration_s, metavar="TIME", help="stop after this time, such as 90s, 10m or 2h"
+    )
+    parser.add_argument("--all", action="store_true", help="count all violations; do not stop at the first")
+    parser.add_argument(
+        "--client-only", action="store_true", help="judge only what the clients saw, not the nodes' inside"
+    )
+    parser.add_argument(
+        "--keep",
+        type=int,
+        default=KEEP,
+        metavar="N",
+        help=f"save a run directory for so many failures (default {KEEP})",
+    )
+    parser.add_argument(
+        "--format", choices=("text", "json"), default="text", help="json: one object, printed at the end"
+    )
+
+
+def run_sweep(options: argparse.Namespace) -> int:
+    """Return the exit code: 0 no violation, 1 violations, 2 the planted bug was not found, 3 no run could
+    have shown a violation. Raises PlanError, OptionError, ExecutorError."""
+    campaign = _campaign(options)
+    with _executor(options) as (executor, at_a_time):
+        shown = _Live(campaign.seeds, quiet=options.format == "json")
+        try:
+            tally = sweep(campaign, executor, at_a_time, shown.show)
+        except KeyboardInterrupt:
+            shown.close()
+            if options.format == "text":
+                print(f"interrupted after {_summary(shown.latest)}")
+                _tell_failures(campaign, shown.latest, ())
+            raise
+        shown.close()
+    kept = _keep(campaign, tally, options.keep)
+    if options.format == "json":
+        print(json.dumps(tally.to_json() | {"mutant": campaign.mutant, "runs": list(map(str, kept))}))
+    else:
+        print(_summary(tally))
+        _tell_failures(campaign, tally, kept)
+        if campaign.mutant is not None and not tally.found:
+            print(f"the planted bug {campaign.mutant} was not found; try more --seeds or another --nemesis")
+    if tally.found:
+        return EXIT_CODES[Validity.NO]
+    if tally.showed_nothing:
+        return EXIT_CODES[Validity.VACUOUS]
+    return EXIT_CODES[Validity.YES if campaign.mutant is None else Validity.UNKNOWN]
+
+
+def _executor(options: argparse.Namespace) -> AbstractContextManager[tuple[Executor, int]]:
+    return on_dask(options.dask) if options.dask else processes(options.jobs)
+
+
+def _campaign(options: argparse.Namespace) -> Campaign:
+    for flag, value, least in (
+        ("--seeds", options.seeds, 1),
+        ("--jobs", options.jobs, 1),
+        ("--keep", options.keep, 0),
+    ):
+        if value < least:
+            raise OptionError(f"{flag}={value}: expected a whole number of at least {least}")
+    mutant = _mutant(options.mutant).name if options.mutant is not None else None
+    campaign = Campaign(
+        first=options.seed,
+        seeds=options.seeds,
+        workloads=tuple(options.workload or WORKLOADS),
+        nemeses=tuple(options.nemesis.split(",")),
+        mutant=mutant,
+        nodes=options.nodes,
+        rate=options.rate,
+        concurrency=options.concurrency,
+        limit_s=options.time,
+        count_all=options.all,
+        inside=not options.client_only,
+    )
+    for workload in campaign.workloads:
+        known("workload", workload, ALL_WORKLOADS)
+    for nemesis in campaign.nemeses:
+        known("nemesis", nemesis, ALL_NEMESES)
+    for seed in (campaign.first, campaign.first + campaign.seeds - 1):
+        campaign.plan(seed)
+    return campaign
+
+
+def _mutant(name: str) -> Mutant:
+    """Return the mutant of this name, id or file. Raises PlanError."""
+    try:
+        mutant = resolve(name)
+    except MutantError as error:
+        raise PlanError(f"--mutant={name}: {error}") from None
+    if mutant is None:
+        known("mutant", name, MUTANTS)
+    assert mutant is not None
+    return mutant
+
+
+class _Live:
+    """Shows progress in one changing line on a terminal: seeds done, speed, violations.
+    latest: the last tally"""
+
+    def __init__(self, seeds: int, *, quiet: bool) -> None:
+        self._seeds = seeds
+        self._quiet = quiet or not sys.stderr.isatty()
+        self._shown_s = 0.0
+        self.latest = Tally()
+
+    def show(self, tally: Tally) -> None:
+        self.latest = tally
+        if self._quiet or time.monotonic() - self._shown_s < SHOW_EVERY_S:
+            return
+        self._shown_s = time.monotonic()
+        pace = tally.simulated_s / max(tally.wall_s, 1e-9)
+        done = f"{tally.probes}/{self._seeds} seeds"
+        print(
+            f"\r\x1b[2K{done}  {pace:.0f} simulated s/s  {len(tally.found)} violations",
+            end="",
+            file=sys.stderr,
+            flush=True,
+        )
+
+    def close(self) -> None:
+        if not self._quiet:
+            print("\r\x1b[2K", end="", file=sys.stderr, flush=True)
+
+
+def _summary(tally: Tally) -> str:
+    per_cpu = tally.simulated_s / max(tally.cpu_s, 1e-9)
+    done = f"{count(tally.probes, 'seed')}, {count(tally.operations, 'operation')}"
+    said = (
+        f"{done}, {tally.simulated_s:.0f} simulated s in {tally.cpu_s:.1f} CPU s ({per_cpu:.0f} a CPU s),"
+        f" in {tally.wall_s:.1f} s; {count(len(tally.found), 'violation')}"
+    )
+    if not tally.probes:
+        said += "\nno run ended in time"
+    if tally.vacuous:
+        reasons = "; ".join(f"{reason}: {n}" for reason, n in tally.vacuous.most_common())
+        said += f"\n{count(tally.vacuous.total(), 'run')} could not have shown a violation ({reasons})"
+    for f, n in tally.never_ok.items():
+        said += f"\nnone of {n:,} {f} operations succeeded, so the sweep does not pass"
+    return said
+
+
+def _keep(campaign: Campaign, tally: Tally, most: int) -> list[Path]:
+    """Run the first failures again and save them; return their run directories."""
+    failures = sorted(tally.found, key=lambda one: one.plan.seed)[:most]
+    return [run_plan(one.plan, RUNS).directory for one in failures]
+
+
+def _tell_failures(campaign: Campaign, tally: Tally, kept: Sequence[Path]) -> None:
+    failures = sorted(tally.found, key=lambda one: one.plan.seed)
+    for number, one in enumerate(failures[: max(len(kept), 1)]):
+        first = one.findings[0]
+        print(f"\nseed {one.plan.seed}: {first.by}: {first.kind}: {first.message}")
+        if number < len(kept):
+            print(f"  report:  {os.path.relpath(kept[number] / 'report.html')}")
+        print(f"  again:   {pasteable(one.plan.command)}")
+    if len(failures) > len(kept):
+        print(
+            f"\n{count(len(failures) - len(kept), 'more failing seed')} without a run directory (see --keep)"
+        )
+
+
+def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--list", action="store_true", help="list the mutants and stop")
+    parser.add_argument(
+        "--mutant",
+        action="append",
+        metavar="NAME",
+        help=f"search only for this one (repeatable): {MUTANT_NAMES}",
+    )
+    parser.add_argument(
+        "--repeats",
+        type=int,
+        default=5,
+        metavar="N",
+        help="searches for each mutant, each from other seeds (default 5)",
+    )
+    parser.add_argument(
+        "--limit", type=duration_s, default=60.0, metavar="TIME", help="CPU time of one search (default 60s)"
+    )
+    parser.add_argument(
+        "--client-repeats",
+        type=int,
+        default=1,
+        metavar="N",
+        help="searches that judge only what the clients saw (default 1; 0: none)",
+    )
+    parser.add_argument(
+        "--client-limit",
+        type=duration_s,
+        default=30.0,
+        metavar="TIME",
+        help="CPU time of one such search (default 30s)",
+    )
+    parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")
+    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="processes (default 1)")
+    parser.add_argument(
+        "--format", choices=("text", "json"), default="text", help="json: one object, printed at the end"
+    )
+    parser.add_argument(
+        "--write", type=Path, metavar="FILE", help="also write the results as a Markdown page"
+    )
+    parser.add_argument(
+        "--cluster",
+        type=full_name,
+        choices=(SIMULATOR, "local"),
+        default=SIMULATOR,
+        metavar=f"{{{SIMULATOR},local}}",
+        help=f"where the mutants run (default {SIMULATOR})",
+    )
+    parser.add_argument(
+        "--campaigns",
+        type=int,
+        default=10,
+        metavar="N",
+        help="with --cluster=local: searches for each mutant (default 10)",
+    )
+    parser.add_argument(
+        "--seeds",
+        type=int,
+        default=10,
+        metavar="N",
+        help="with --cluster=local: seeds of one search (default 10)",
+    )
+
+
+def run_mutants(options: argparse.Namespace) -> int:
+    """Return the exit code: 0 every mutant was found, 1 not. Raises PlanError, OptionError."""
+    chosen = [_mutant(name) for name in options.mutant] if options.mutant else list(MUTANTS.values())
+    if options.list:
+        width = max(map(len, MUTANTS))
+        for mutant in chosen:
+            print(f"{mutant.name:<{width}}  {mutant.id}  {mutant.summary}")
+        return 0
+    if min(options.campaigns, options.seeds, options.repeats, options.jobs) < 1 or options.client_repeats < 0:
+        raise OptionError(
+            "--campaigns, --seeds, --repeats, --jobs: expected a whole number of at least 1;"
+            " --client-repeats: of at least 0"
+        )
+    if options.cluster == "local":
+        return _on_real_processes(chosen, options)
+    from crosswind.harness.search.kill_score import Effort, page, score, summary, table
+
+    effort = Effort(
+        options.repeats, options.limit, options.client_repeats, options.client_limit, options.seed
+    )
+    scores = score(
+        chosen, effort, options.jobs, lambda one: print(f"{one.mutant.name} …", file=sys.stderr, flush=True)
+    )
+    if options.write is not None:
+        options.write.write_text(page(scores, shlex.join(["crosswind", *sys.argv[1:]])), encoding="utf-8")
+    if options.format == "json":
+        print(json.dumps({"mutants": [one.to_json() for one in scores], "summary": summary(scores)}))
+    else:
+        print(table(scores))
+        print(summary(scores))
+    return 0 if all(one.killed for one in scores) else 1
+
+
+def _on_real_processes(chosen: Sequence[Mutant], options: argparse.Namespace) -> int:
+    from crosswind.harness.search.campaign import campaigns
+
+    shown = [mutant.name for mutant in chosen if mutant.nemeses]
+    if not shown:
+        raise PlanError("these mutants cannot be searched for with --cluster=local; use --cluster=sim")
+    return 0 if campaigns(shown, options.campaigns, options.seeds, options.seed) else 1

@@ -1,0 +1,137 @@
+"""`crosswind systems`: the systems that Crosswind describes, what can be tested of each, and how fast that is here."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import shutil
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from importlib import metadata
+from importlib.util import find_spec
+from pathlib import Path
+
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.clusters.user.local import SystemCluster
+from crosswind.harness.errors import PlanError
+from crosswind.harness.plan import Plan
+from crosswind.harness.run import RUNS
+from crosswind.harness.system import lacks, subject
+from crosswind.harness.trial import Trial
+from crosswind.reports.record import load
+from crosswind.system import SYSTEMS
+
+COLUMNS = ("system", "version here", "workloads", "faults")
+MEASURED = ("first operation after", "operations a second", "without link proxies")
+# A load that the slowest system cannot carry, so that it does as much as it can.
+RATE, CONCURRENCY, SECONDS = 100_000, 32, 5
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("systems", nargs="*", metavar="SYSTEM", help=f"default: {' '.join(SYSTEMS)}")
+    parser.add_argument(
+        "--measure",
+        action="store_true",
+        help="start each one that is installed, and measure how soon it answers and how much it does",
+    )
+
+
+def run(options: argparse.Namespace) -> int:
+    """Print a table in Markdown. Raises PlanError before that if there is no such system."""
+    words = options.systems or SYSTEMS
+    for word in words:
+        subject(word)
+    print_row(COLUMNS + MEASURED * options.measure)
+    print_row(["---"] * (len(COLUMNS) + len(MEASURED) * options.measure))
+    for word in words:
+        print_row([*describe(word), *(measure(word) if options.measure else ())])
+    return 0
+
+
+def print_row(cells: tuple[str, ...] | list[str]) -> None:
+    print(f"| {' | '.join(cells)} |", flush=True)
+
+
+def describe(word: str) -> list[str]:
+    """Return a system's cells of COLUMNS. Raises PlanError if there is no such system."""
+    of = subject(word)
+    requires = getattr(of.system, "requires", {})
+    return [f"`{word}`", versions(requires), ", ".join(of.workloads), ", ".join(of.nemeses[1:])]
+
+
+def versions(requires: Mapping[str, str]) -> str:
+    """Return what is installed with its version, or else the command that installs what is missing."""
+    missing = [how for name, how in requires.items() if lacks(name)]
+    if missing:
+        return f"not installed: `{'; '.join(missing)}`"
+    return ", ".join(dict.fromkeys(f"{Path(name).stem} {version(name)}" for name in requires))
+
+
+def version(name: str) -> str:
+    """Return the version of a program, a Python package or a file that has a link with its version beside it."""
+    if "/" in name:
+        said = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
+    elif shutil.which(name):
+        done = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
+        said = done.stdout + done.stderr
+    else:
+        said = metadata.version(name) if find_spec(name) else ""
+    found = re.search(r"\d+(\.\d+)+", said)
+    return found[0] if found else "of unknown version"
+
+
+def measure(word: str) -> list[str]:
+    """Return a system's cells of MEASURED, or dashes if it cannot run here."""
+    try:
+        plan = Plan(
+            subject(word).workloads[0],
+            ("none",),
+            seed=1,
+            system=word,
+            rate=RATE,
+            concurrency=CONCURRENCY,
+            time_limit_s=SECONDS,
+        )
+    except PlanError:
+        return ["–"] * len(MEASURED)
+    rates = [f"{operations_a_second(plan, links=links):.0f}" for links in (True, False)]
+    return [f"{first_operation_s(plan):.1f} s", *rates]
+
+
+def first_operation_s(plan: Plan) -> float:
+    """Return the time from a command to the first operation that succeeds."""
+    with temporary() as folder:
+        words = [f"--system={plan.system}", f"--workload={plan.workload}", "--nemesis=none", "--time-limit=3"]
+        began_ns = time.monotonic_ns()
+        subprocess.run(
+            [sys.executable, "-m", "pytest", *words],
+            cwd=folder,
+            env=python_env(os.environ),
+            capture_output=True,
+            check=False,
+        )
+        calls = load(Path(folder, RUNS, "latest")).history.calls()
+        ended_ns = [call.completion.time_ns for call in calls if call.completion and call.type == "ok"]
+    return (min(ended_ns) - began_ns) / 1e9
+
+
+def operations_a_second(plan: Plan, *, links: bool) -> float:
+    """Return how many operations succeed a second if clients never pause. links: whether the nodes are connected
+    through link proxies."""
+    of, clock = subject(plan.system), HostClock()
+    with temporary() as folder:
+        names = of.names(plan.nodes)
+        cluster = SystemCluster(of.system, plan.seed, names, data_dir=Path(folder), links=links)
+        trial = Trial(plan, clock)
+        trial.prepare(cluster)
+        clock.run(trial.run(cluster, None))
+    phases: dict[str, int] = trial.facts["phases"]
+    done = [
+        op for op in trial.recorder.ops if op.type == "ok" and phases["load"] <= op.time_ns <= phases["heal"]
+    ]
+    return len(done) / ((phases["heal"] - phases["load"]) / 1e9)

@@ -1,0 +1,59 @@
+"""The pytest plugin: flags such as --workload and --nemesis, and the runs that they ask for.
+
+It is an entry point, so every start of pytest in an environment with Crosswind imports this file. Until the
+command line asks for a run it only adds flags. harness/plugin/session.py imports the packages that a run needs.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from crosswind.harness.plugin.options import add_options, given
+
+_FAILED = "crosswind/failed"
+MARK = "nemesis"
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_load_initial_conftests(parser: pytest.Parser) -> None:
+    """Add the flags after all other plugins and the initial conftest files have added theirs, so that a
+    project that defines --seed itself keeps it."""
+    add_options(parser)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if not _wants_runs(config):
+        return
+    from crosswind.harness.plugin.session import RunSession
+
+    config.pluginmanager.register(RunSession(config), "crosswind-runs")
+
+
+@pytest.hookimpl(optionalhook=True, tryfirst=True)
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
+    """Run one at a time, even if the project's addopts has `-n auto`, unless the command line has -n."""
+    words = map(str, config.invocation_params.args)
+    given_by_hand = any(word.startswith(("-n", "--numprocesses")) for word in words)
+    return 0 if _wants_runs(config) and not given_by_hand else None
+
+
+def _wants_runs(config: pytest.Config) -> bool:
+    """Whether the command line asks for runs: by a flag, by `-m nemesis`, or by `--lf` after a run failed.
+
+    A project may have a marker of its own with this name; then only flags count."""
+    if given(config):
+        return True
+    if config.option.markexpr == MARK:
+        return not any(str(line).startswith(MARK) for line in config.getini("markers"))
+    return bool(config.getoption("lf", False)) and bool(failed_before(config))
+
+
+def failed_before(config: pytest.Config) -> list[dict[str, object]]:
+    """Return the plans of the runs that failed last time, as JSON."""
+    plans = config.cache.get(_FAILED, []) if getattr(config, "cache", None) is not None else []
+    return plans if isinstance(plans, list) else []
+
+
+def remember_failed(config: pytest.Config, plans: list[dict[str, object]]) -> None:
+    if getattr(config, "cache", None) is not None:
+        config.cache.set(_FAILED, plans)

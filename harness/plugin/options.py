@@ -1,0 +1,251 @@
+"""The options of a run: from the command line, else from CROSSWIND_* variables, else from the ini file.
+
+Every start of pytest imports this file, so heavy packages are imported only when plans are made.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from random import SystemRandom
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from crosswind.harness.errors import PlanError
+from crosswind.system import ORCHESTRATOR, SYSTEMS
+
+if TYPE_CHECKING:
+    from crosswind.harness.plan import Plan
+
+TIME_LIMIT_S = 12.0
+RATE = 80.0
+CONCURRENCY = 12
+NODES = 3
+
+DEFAULT_WORKLOADS = ("append", "register")
+DEFAULT_NEMESES = ("partition", "pause", "kill", "latency")
+# What `pytest -m nemesis` runs besides every default workload under every default nemesis.
+DEFAULT_EXTRAS = (("append", ("workers",)),)
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """One option.
+
+    many:   commas and repeats ask for one run each (of --nemesis, only repeats do: a comma puts several
+            nemeses into one run)
+    asks:   the flag asks for runs; other flags only tune the runs that are asked for
+    switch: the flag takes no value; the variable and the ini entry say yes or no
+    """
+
+    name: str
+    convert: Callable[[str], Any]
+    many: bool
+    help: str
+    asks: bool = False
+    switch: bool = False
+
+    @property
+    def flag(self) -> str:
+        return FLAGS.get(self.name, f"--{self.name}")
+
+    @property
+    def dest(self) -> str:
+        """The attribute of pytest's options. No other plugin uses this name."""
+        return self.ini
+
+    @property
+    def ini(self) -> str:
+        return "crosswind_" + self.name.replace("-", "_")
+
+    @property
+    def variable(self) -> str:
+        return self.ini.upper()
+
+
+def _number(convert: Callable[[str], Any], what: str) -> Callable[[str], Any]:
+    def converted(text: str) -> Any:
+        try:
+            return convert(text)
+        except ValueError:
+            raise PlanError(f"{text!r}: expected {what}") from None
+
+    return converted
+
+
+def _yes(text: str) -> bool:
+    if text not in ("yes", "no"):
+        raise PlanError(f"{text!r}: expected yes or no")
+    return text == "yes"
+
+
+def _mutant(text: str) -> str:
+    """Return the name of a planted bug given by name, id or file. Plan refuses an unknown one."""
+    from crosswind.system.orchestrator.mutants import MutantError, resolve
+
+    try:
+        mutant = resolve(text)
+    except MutantError as error:
+        raise PlanError(str(error)) from None
+    return mutant.name if mutant is not None else text
+
+
+# The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.
+FLAGS: dict[str, str] = {}
+
+_INT = _number(int, "a whole number")
+_FLOAT = _number(float, "a number")
+OPTIONS = (
+    Option(
+        "workload",
+        str,
+        True,
+        "what the clients do: append, register, set, counter, queue, lock, bank, txn, unique-ids, storage",
+        asks=True,
+    ),
+    Option(
+        "nemesis",
+        str,
+        False,
+        "faults; a comma puts several into one run, a repeated flag makes several runs",
+        asks=True,
+    ),
+    Option("cluster", str, True, "where the system runs: local, docker, simulator (or sim)", asks=True),
+    Option("seed", _INT, True, "decides every random choice (default: drawn, and printed)"),
+    Option("time-limit", _FLOAT, True, f"seconds of load and faults (default {TIME_LIMIT_S:g})"),
+    Option("rate", _FLOAT, True, f"operations a second, all processes together (default {RATE:g})"),
+    Option("concurrency", _INT, True, f"processes at a time (default {CONCURRENCY})"),
+    Option("nodes", _INT, True, f"control-plane nodes: 1, 3 or 5 (default {NODES})"),
+    Option("mutant", _mutant, True, "plant this bug into the system (crosswind mutants --list)", asks=True),
+    Option(
+        "attach",
+        _yes,
+        True,
+        "use the docker cluster that `make sim-up` started; wipes its control plane's data",
+        asks=True,
+        switch=True,
+    ),
+    Option(
+        "system",
+        str,
+        True,
+        f"the system to test: {', '.join((ORCHESTRATOR, *SYSTEMS))}, or a Python file that describes yours"
+        " (`crosswind new mydb.py` writes an example)",
+        asks=True,
+    ),
+    Option("consistency", str, True, "what transactions must satisfy (default strict-serializable)"),
+    Option(
+        "schedule",
+        str,
+        True,
+        "repeat the faults of this run directory or schedule.json, instead of --nemesis",
+        asks=True,
+    ),
+)
+
+
+def add_options(parser: pytest.Parser) -> None:
+    """Add every flag as --NAME, or as --crosswind-NAME if --NAME is taken."""
+    group = parser.getgroup("crosswind", "Crosswind: runs of a distributed system under faults")
+    taken = _flags(parser)
+    FLAGS.clear()
+    for option in OPTIONS:
+        if option.flag in taken:
+            FLAGS[option.name] = f"--crosswind-{option.name}"
+        if option.switch:
+            how: dict[str, Any] = {"action": "append_const", "const": "yes"}
+        else:
+            how = {"action": "append", "metavar": "X"}
+        group.addoption(option.flag, dest=option.dest, default=None, help=option.help, **how)
+        parser.addini(option.ini, f"default of {option.flag}", default="")
+
+
+def _flags(parser: pytest.Parser) -> set[str]:
+    groups = [parser._anonymous, *parser._groups]
+    return {flag for group in groups for option in group.options for flag in option.names()}
+
+
+def given(config: pytest.Config) -> bool:
+    """Whether the command line asks for runs by one of our flags."""
+    return any(config.getoption(option.dest, None) for option in OPTIONS if option.asks)
+
+
+def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
+    """Return the runs asked for, in a fixed order. Raises pytest.UsageError for a plan that cannot run."""
+    from crosswind.harness.plan import Plan
+
+    try:
+        values = {option.name: _values(config, option) for option in OPTIONS}
+        systems = values["system"] or [ORCHESTRATOR]
+        nodes = min(values["nodes"] or [NODES])
+        if values["schedule"]:
+            if values["nemesis"]:
+                raise PlanError("--nemesis and --schedule: give one of them; a schedule names its faults")
+            values["nemesis"] = [("none",)]  # the plan takes them from the schedule
+        values["seed"] = values["seed"] or [default_seed]
+        # The rest are fields of the plan, which has their defaults.
+        tuning = {
+            "time_limit_s" if name == "time-limit" else name: found
+            for name, found in values.items()
+            if found and name not in ("workload", "nemesis", "system")
+        }
+        pairs = [
+            (system, *pair)
+            for system in systems
+            for pair in _pairs(system, values["workload"], values["nemesis"], nodes)
+        ]
+        return [
+            Plan(workload, nemeses, system=system, **dict(zip(tuning, tuned, strict=True)))
+            for tuned in itertools.product(*tuning.values())
+            for system, workload, nemeses in pairs
+        ]
+    except PlanError as error:
+        raise pytest.UsageError(str(error)) from None
+
+
+def _pairs(
+    system: str, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
+) -> list[tuple[str, tuple[str, ...]]]:
+    """Return the pairs to run. Default nemeses that need more nodes are left out."""
+    from crosswind.harness.system import subject
+    from crosswind.nemesis import NEMESES
+
+    usual = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
+    if system != ORCHESTRATOR:
+        able = subject(system).workloads
+        first = [name for name in able if name in DEFAULT_WORKLOADS]
+        return list(itertools.product(workloads or first or able, nemeses or usual))
+    chosen = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or usual))
+    return chosen if workloads or nemeses else [*chosen, *DEFAULT_EXTRAS]
+
+
+def _values(config: pytest.Config, option: Option) -> list[Any]:
+    """Return the values of the first source that has any, in order, without duplicates."""
+    for source, texts in (
+        (option.flag, config.getoption(option.dest) or []),
+        (option.variable, os.environ.get(option.variable, "").split()),
+        (option.ini, str(config.getini(option.ini)).split()),
+    ):
+        if texts:
+            return list(dict.fromkeys(_convert(option, source, texts)))
+    return []
+
+
+def _convert(option: Option, source: str, texts: Iterable[str]) -> Iterable[Any]:
+    for text in texts:
+        words = [word.strip() for word in text.split(",")]
+        if not all(words):
+            raise PlanError(f"{source}={text}: expected names or numbers with commas between them")
+        try:
+            values = [option.convert(word) for word in words]
+        except PlanError as error:
+            raise PlanError(f"{source}={text}: {error}") from None
+        yield from values if option.many else [tuple(values)]
+
+
+def draw_seed() -> int:
+    """Draw a seed that is short enough to type."""
+    return SystemRandom().randrange(1, 1_000_000)

@@ -1,0 +1,263 @@
+"""A pytest session with runs in it: one test item for each plan, the live line, and the summary table."""
+
+from __future__ import annotations
+
+import os
+import re
+import traceback
+from collections import Counter
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, TextIO
+
+import pytest
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.orchestrator import object_store
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.harness.errors import RehearsalError
+from crosswind.harness.plan import Plan
+from crosswind.harness.plugin import MARK, failed_before, remember_failed
+from crosswind.harness.plugin.live import Board, Publisher
+from crosswind.harness.plugin.options import draw_seed, given, plans
+from crosswind.harness.run import RUNS, Result, run_plan
+from crosswind.harness.system import supported
+from crosswind.reports.record import LATEST, RecordError
+from crosswind.reports.text import failure, run_table
+from crosswind.workloads.answers import ShapeError
+
+# The first part of a run's node id, where other tests have their file.
+NODE = "crosswind"
+_ROW = "crosswind"
+
+
+class RunSession:
+    """Registered with pytest for a session that was asked for runs.
+
+    With pytest-xdist, the controller has one and so has each worker. The controller draws the seed and owns
+    the terminal. The workers execute the runs.
+    """
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._config = config
+        self._worker: dict[str, Any] | None = getattr(config, "workerinput", None)
+        self._seed: int = self._worker["crosswind_seed"] if self._worker else draw_seed()
+        self._repeats = not given(config) and config.option.markexpr != MARK
+        self.plans = self._plans()
+        if self._worker is None:
+            _check_clusters(self.plans)
+        self._live = Path(self._worker["crosswind_live"] if self._worker else _temporary(config))
+        self._failed = {name: plan for name, plan in self._named() if plan.to_json() in failed_before(config)}
+        self._terminal: _Terminal | None = None
+        config.addinivalue_line("markers", f"{MARK}: a run of a workload against a cluster under faults")
+        self._select()
+
+    def _plans(self) -> list[Plan]:
+        if not self._repeats:
+            return plans(self._config, self._seed)
+        try:
+            return [Plan.from_json(plan) for plan in failed_before(self._config)]
+        except (ValueError, TypeError):  # written by another version
+            return []
+
+    def _select(self) -> None:
+        """Leave the project's own tests out, unless their files were named or `--lf` repeats some of them."""
+        config = self._config
+        if self._repeats:
+            failed = config.cache.get("cache/lastfailed", {}) if config.cache is not None else {}
+            others = [node for node in failed if not str(node).startswith(f"{NODE}::")]
+        else:
+            others = config.args if config.args_source is pytest.Config.ArgsSource.ARGS else []
+            if not any(str(word).startswith("-m") for word in config.invocation_params.args):
+                config.option.markexpr = MARK
+        if not others:
+            config.args = []
+
+    def _named(self) -> list[tuple[str, Plan]]:
+        """Return the plans with a name each that is unique in this session."""
+        seen: Counter[str] = Counter()
+        named = []
+        for plan in self.plans:
+            seen[plan.id] += 1
+            named.append((plan.id if seen[plan.id] == 1 else f"{plan.id}-{seen[plan.id]}", plan))
+        return named
+
+    @pytest.hookimpl(optionalhook=True)
+    def pytest_configure_node(self, node: Any) -> None:
+        """Give an xdist worker the controller's seed and the folder of the live lines."""
+        node.workerinput["crosswind_seed"] = self._seed
+        node.workerinput["crosswind_live"] = str(self._live)
+
+    def pytest_report_header(self) -> list[str]:
+        seeds = dict.fromkeys(str(plan.seed) for plan in self.plans)
+        supports = dict.fromkeys(map(_supports, self.plans))
+        return [f"crosswind: seed {', '.join(seeds)}; {'; '.join(supports)}"]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_modifyitems(self, session: pytest.Session, items: list[pytest.Item]) -> None:
+        for name, plan in self._named():
+            node = f"{NODE}::{name}"
+            item = RunItem.from_parent(session, name=name, nodeid=node, plan=plan, live=self._live)
+            item.add_marker(MARK)
+            items.append(item)
+        reporter = self._config.pluginmanager.get_plugin("terminalreporter")
+        if reporter is not None:
+            reporter._numcollected += len(self.plans)  # for its line "collected 9 items"
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionstart(self) -> None:
+        reporter = self._config.pluginmanager.get_plugin("terminalreporter")
+        if reporter is not None and self._worker is None:
+            self._terminal = _Terminal(self._config, reporter, self._live)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        if self._terminal is not None:
+            self._terminal.clear()
+        name = report.nodeid.removeprefix(f"{NODE}::")
+        if report.when == "call" and name != report.nodeid:
+            self._failed.pop(name, None)
+            if report.failed:
+                self._failed[name] = dict(self._named())[name]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionfinish(self) -> None:
+        if self._terminal is not None:
+            self._terminal.close()
+        if self._worker is None:
+            remember_failed(self._config, [plan.to_json() for plan in self._failed.values()])
+
+    def pytest_terminal_summary(self, terminalreporter: Any) -> None:
+        rows = [
+            value
+            for reports in terminalreporter.stats.values()
+            for report in reports
+            if getattr(report, "when", None) == "call"
+            for key, value in report.user_properties
+            if key == _ROW
+        ]
+        if rows:
+            terminalreporter.section("crosswind")
+            terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
+
+
+def _temporary(config: pytest.Config) -> str:
+    """Return a directory that lasts as long as this session. Raises pytest.UsageError."""
+    try:
+        made = temporary()
+    except (ClusterError, OSError) as error:
+        raise pytest.UsageError(f"no temporary directory can be made: {error}") from None
+    config.add_cleanup(made.cleanup)
+    return made.name
+
+
+def _supports(plan: Plan) -> str:
+    """Say which faults the plan's system or cluster supports."""
+    if plan.subject is not None:
+        return f"{plan.subject.name} supports {', '.join(plan.subject.nemeses)}"
+    return f"cluster {plan.cluster} supports {', '.join(supported(CLUSTERS[plan.cluster]))}"
+
+
+def _check_clusters(chosen: Sequence[Plan]) -> None:
+    """Raises pytest.UsageError for a cluster that cannot run on this machine."""
+    for name in dict.fromkeys(plan.cluster for plan in chosen):
+        try:
+            CLUSTERS[name].check()
+        except ClusterError as error:
+            others = "" if name == "local" else "; --cluster=local needs no Docker"
+            raise pytest.UsageError(f"--cluster={name}: {error}{others}") from None
+    if any(plan.needs_store and plan.cluster == "local" for plan in chosen):
+        try:
+            object_store.program()
+        except ClusterError as error:
+            raise pytest.UsageError(str(error)) from None
+
+
+class RunItem(pytest.Item):
+    """One run as a pytest test. It passes only if the verdict is yes."""
+
+    def __init__(self, *, plan: Plan, live: Path, **others: Any) -> None:
+        super().__init__(**others)
+        self._plan = plan
+        self._publisher = Publisher(live)
+        self._error: Exception | None = None  # of the user's code
+
+    def runtest(self) -> None:
+        __tracebackhide__ = True
+        root = self.config.rootpath
+        try:
+            result = run_plan(self._plan, root / RUNS, self._publisher.show)
+        except (ClusterError, RecordError, RehearsalError, ShapeError) as error:
+            said = "\n".join([str(error), *getattr(error, "__notes__", ())])
+            raise pytest.fail.Exception(said, pytrace=False) from None
+        except KeyboardInterrupt:
+            report = RUNS / LATEST / "report.html"
+            pytest.exit(f"interrupted; the report so far: {report}", pytest.ExitCode.INTERRUPTED)
+        except Exception as error:  # it has ended the run of a user's system, and is saved
+            self._error = error
+            raise pytest.fail.Exception(_told(error), pytrace=False) from None
+        finally:
+            self._publisher.clear()
+        self.user_properties.append((_ROW, _row(result, root)))
+        if result.validity.value != "yes":
+            pytest.fail(failure(result.directory), pytrace=False)
+
+    def add_report_section(self, when: str, key: str, content: str) -> None:
+        """Drop what pytest captured: the run directory has the logs, and the last line is the command."""
+
+    def repr_failure(self, excinfo: Any, style: Any = None) -> Any:
+        """Let pytest's short summary, which has one narrow line for each test, begin with the broken rule or the
+        error in the user's code."""
+        shown: Any = super().repr_failure(excinfo, style)
+        if isinstance(excinfo.value, pytest.fail.Exception) and getattr(shown, "reprcrash", None) is not None:
+            said = str(excinfo.value)
+            shown.reprcrash.message = repr(self._error) if self._error else re.sub(r"^[A-Z]+  ", "", said)
+        return shown
+
+    def reportinfo(self) -> tuple[Path, None, str]:
+        return self.path, None, self.name
+
+
+def _told(error: Exception) -> str:
+    """Return an error with its traceback, without the frames that lead to the user's code."""
+    frame = error.__traceback__
+    while frame is not None and "__tracebackhide__" in frame.tb_frame.f_locals:
+        frame = frame.tb_next
+    return "".join(traceback.format_exception(error.with_traceback(frame))).rstrip()
+
+
+def _row(result: Result, root: Path) -> dict[str, Any]:
+    report = result.directory / "report.html"
+    return {
+        "run": result.plan.id,
+        "verdict": result.validity.value,
+        **result.counts,
+        "leader_changes": result.leader_changes,
+        "duration_s": result.duration_s,
+        "report": str(report.relative_to(root) if report.is_relative_to(root) else report),
+    }
+
+
+class _Terminal:
+    """Keeps the live line and pytest's own output apart."""
+
+    def __init__(self, config: pytest.Config, reporter: Any, live: Path) -> None:
+        self._reporter = reporter
+        self._stream = _terminal(config)
+        self._board = Board(live, self._stream, is_terminal=reporter._tw.hasmarkup)
+
+    def clear(self) -> None:
+        if self._board.clear():
+            self._reporter.currentfspath = None  # pytest writes the name again
+
+    def close(self) -> None:
+        self._board.close()
+        self._stream.close()
+
+
+def _terminal(config: pytest.Config) -> TextIO:
+    """Open the stream that pytest writes to. During a test pytest captures stdout, and keeps the original."""
+    capture = getattr(config.pluginmanager.get_plugin("capturemanager"), "_global_capturing", None)
+    aside = getattr(getattr(capture, "out", None), "targetfd_save", None)
+    return os.fdopen(os.dup(aside if isinstance(aside, int) else 1), "w", encoding="utf-8", errors="replace")

@@ -1,0 +1,1 @@
+"""Many runs: sweeps over seeds, shrinking and replays."""

@@ -1,0 +1,217 @@
+"""One simulated run, judged in memory and not saved. Sweeps, mutants and shrinking are made of these."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from crosswind.checkers.calm import still_harmed
+from crosswind.checkers.history import NEMESIS, History
+from crosswind.checkers.linearizability import linearizability
+from crosswind.checkers.raft.inside import Watchdog
+from crosswind.checkers.raft.invariants import NAME as INVARIANTS
+from crosswind.checkers.verdict import Validity
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
+from crosswind.harness import simulation
+from crosswind.harness.plan import Plan
+from crosswind.harness.trial import WORKERS_DEADLINE_S, Progress, Trial
+from crosswind.nemesis.nemesis import Step
+
+LEAST_OPERATIONS = 5
+
+
+class OutOfTimeError(Exception):
+    """The wall-clock time for this run is over; it was stopped without a verdict."""
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """What was wrong. by: the checker, "recovery", or "progress" for a run that would not end; kind: the
+    violation's, such as "lost-commit"."""
+
+    by: str
+    kind: str
+    message: str
+    time_ns: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """The result of one run.
+
+    vacuous: why it could not have shown a violation; "" if it could
+    invoked, ok: {kind of operation: how many the clients invoked, and how many of them succeeded}
+    """
+
+    plan: Plan
+    findings: tuple[Finding, ...]
+    vacuous: str
+    trace_hash: int
+    simulated_s: float
+    cpu_s: float
+    operations: int
+    schedule: tuple[Step, ...]
+    invoked: Mapping[str, int]
+    ok: Mapping[str, int]
+
+    @property
+    def kinds(self) -> frozenset[str]:
+        return frozenset(finding.kind for finding in self.findings)
+
+
+def probe(
+    plan: Plan,
+    *,
+    schedule: Sequence[Step] | None = None,
+    tuning: simulation.Tuning | None = None,
+    inside: bool = True,
+    to_the_end: bool = False,
+    until_s: float | None = None,
+) -> Probe:
+    """Run a plan in the simulator.
+
+    schedule, tuning: instead of those that the plan draws
+    inside: check every step, not only the clients' history. to_the_end: go on after the first violation
+    until_s: wall-clock time (time.time()) at which the run is stopped
+    Raises OutOfTimeError.
+    """
+    began_s = time.process_time()
+    clock = VirtualClock()
+    steps = simulation.schedule_of(plan) if schedule is None else schedule
+    out_of_time = False
+
+    def look(_: Progress) -> None:
+        nonlocal out_of_time
+        if until_s is not None and time.time() > until_s and not out_of_time:
+            out_of_time = True
+            _abandon(trial, clock)
+
+    trial = Trial(plan, clock, look, steps)
+    tuned = tuning or simulation.tuning(plan, steps)
+    cluster = simulation.cluster_of(plan, clock, replace(tuned, inside=inside), keeps_events=False)
+    watchdog = cluster.watching
+    if isinstance(watchdog, Watchdog) and not to_the_end:
+        watchdog.on_violation = partial(_abandon, trial, clock)
+    findings: list[Finding] = []
+    try:
+        with contextlib.suppress(HaltedError):
+            simulation.run_in_simulator(trial, cluster, None)
+    except Exception as error:
+        if (finding := _without_end(error)) is None:
+            raise
+        trial.abandoned = True
+        findings.append(finding)
+    if isinstance(watchdog, Watchdog):
+        findings += (Finding(INVARIANTS, v.kind, v.message, v.time_ns) for v in watchdog.violations)
+    if out_of_time and not findings:
+        raise OutOfTimeError
+    if not trial.abandoned:
+        findings += _of_clients(trial)
+    return Probe(
+        plan,
+        tuple(findings),
+        "" if findings else _vacuous(trial),
+        cluster.trace_hash,
+        clock.now_ns() / 1e9,
+        time.process_time() - began_s,
+        trial.recorder.counts.total(),
+        tuple(trial.schedule),
+        Counter(op.f for op in trial.recorder.ops if op.type == "invoke" and op.process != NEMESIS),
+        Counter(op.f for op in trial.recorder.ops if op.type == "ok"),
+    )
+
+
+def _without_end(error: BaseException) -> Finding | None:
+    """Return the finding for a run that had to be stopped, None for any other error."""
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(_without_end, error.exceptions)), None)
+    if isinstance(error, StormError):
+        return Finding("progress", "message-storm", f"{error}: each message leads to more messages")
+    if isinstance(error, (RestlessError, StandstillError, simulation.EndlessError)):
+        return Finding("progress", "no-end", str(error))
+    return None
+
+
+def _abandon(trial: Trial, clock: VirtualClock) -> None:
+    trial.abandoned = True
+    clock.loop.halt()
+
+
+def _of_clients(trial: Trial) -> list[Finding]:
+    """Judge what the clients saw. A fault that is still active excuses a missing recovery only."""
+    history = History(ops=trial.recorder.ops, facts=trial.facts)
+    found = [] if still_harmed(history) else _of_recovery(trial)
+    verdict = linearizability(history)
+    found += (
+        Finding(verdict.checker, anomaly.kind, anomaly.message, anomaly.time_ns)
+        for anomaly in verdict.anomalies
+    )
+    if verdict.valid is Validity.UNKNOWN:
+        found.append(Finding(verdict.checker, "undecided", verdict.summary))
+    return found
+
+
+def _of_recovery(trial: Trial) -> list[Finding]:
+    found, facts = [], trial.facts
+    if not facts.get("recovered"):
+        found.append(("no-recovery", "no command was acknowledged after the last fault was healed"))
+    reads = facts.get("final_reads", {"wanted": 0, "answered": 0})
+    if reads["answered"] < reads["wanted"]:
+        found.append(
+            ("no-final-reads", f"only {reads['answered']} of {reads['wanted']} final reads were answered")
+        )
+    if facts.get("recovered") and not facts.get("settled"):
+        found.append(("not-settled", "not every node caught up after the last fault was healed"))
+    if not facts.get("workers_online", True):
+        offline = ", ".join(_offline(trial)) or "every worker"
+        said = f"the leader did not take {offline} for online within {WORKERS_DEADLINE_S:g} s of the last fault's end"
+        found.append(("workers-offline", said))
+    because = _reason(trial) if found else ""
+    return [Finding("recovery", kind, message + because) for kind, message in found]
+
+
+def _offline(trial: Trial) -> list[str]:
+    """Return the workers that the leader did not take for online when it was last asked."""
+    states = trial.watch.worker_states if trial.watch is not None else []
+    last = states[-1]["workers"] if states else {}
+    return [worker for worker in trial.facts["workers"] if last.get(worker) != "online"]
+
+
+def _reason(trial: Trial) -> str:
+    """Name the node that is behind, and the first error with which it ended, if it did."""
+    status = trial.watch.status if trial.watch is not None else {}
+    committed = max((int(answer["commit_index"]) for answer in status.values()), default=0)
+    errors = {exit_["node"]: exit_ for exit_ in reversed(trial.facts["exits"])}
+    said = []
+    for node in trial.facts["nodes"]:
+        if node not in status:
+            said.append(f"{node} does not answer")
+        elif int(status[node]["applied_index"]) < committed:
+            said.append(f"{node} has applied {status[node]['applied_index']} of {committed} entries")
+        else:
+            continue
+        if node in errors:
+            said[-1] += f"; it stopped at {errors[node]['time_ns'] / 1e9:.3f} s: {errors[node]['why']}"
+    return ": " + "; ".join(said) if said else ""
+
+
+def _vacuous(trial: Trial) -> str:
+    """Return why the run could not have shown a violation: a fault took no effect or did not end, or too few
+    operations succeeded."""
+    if left := still_harmed(History(facts=trial.facts)):
+        return left[0]
+    if trial.recorder.counts["ok"] < LEAST_OPERATIONS:
+        return f"only {trial.recorder.counts['ok']} operations were acknowledged"
+    if not trial.schedule:
+        return "" if trial.plan.nemeses == ("none",) else "no fault was drawn"
+    effects = (
+        op.value.get("took_effect")
+        for op in trial.recorder.ops
+        if op.process == NEMESIS and op.type == "info" and op.value["action"] == "heal"
+    )
+    return "" if any(effects) else "no fault took effect"

@@ -1,0 +1,100 @@
+"""Read a saved run back as the data that decides it, to replay or shrink it."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.orchestrator.simulation import knobs
+from crosswind.harness.errors import PlanError
+from crosswind.harness.plan import SIMULATOR, Plan, full_name
+from crosswind.harness.simulation import Tuning
+from crosswind.nemesis.schedule import Schedule, ScheduleError, from_json, to_json
+from crosswind.reports.record import RecordError
+from crosswind.reports.record import load as load_run
+
+FORMAT = "crosswind-replay"
+VERSION = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """Everything that decides a simulated run; of others, what can be repeated.
+
+    tuning: None for a run on real processes. kinds: of its violations. trace_hash: "" if not known
+    """
+
+    plan: Plan
+    schedule: Schedule
+    tuning: Tuning | None
+    trace_hash: str
+    kinds: tuple[str, ...]
+
+    def to_json(self) -> dict[str, Any]:
+        assert self.tuning is not None, "only the simulator's runs are written down like this"
+        return {
+            "format": FORMAT,
+            "version": VERSION,
+            "plan": self.plan.to_json(),
+            "schedule": to_json(self.schedule),
+            "tuning": {"knobs": self.tuning.knobs.to_json(), "workers": self.tuning.workers},
+            "trace_hash": self.trace_hash,
+            "kinds": list(self.kinds),
+        }
+
+
+def of_run(path: Path, *, simulated: bool = True) -> Saved:
+    """Read a run directory. Raises RecordError unless it holds a run of this version, and of the simulator
+    unless others will do."""
+    run = load_run(path)
+    facts = run.history.facts
+    said = {
+        "plan": run.meta.get("plan"),
+        "schedule": run.meta.get("schedule"),
+        "tuning": facts.get("tuning"),
+        "trace_hash": facts.get("trace_hash"),
+        "kinds": [anomaly.kind for verdict in run.verdicts or () for anomaly in verdict.anomalies],
+    }
+    return _checked(said, str(path / "run.json"), simulated=simulated)
+
+
+def of_json(text: str, where: str) -> Saved:
+    """Read what Saved.to_json wrote. `where` names it in errors. Raises RecordError."""
+    try:
+        said = json.loads(text)
+    except ValueError as error:
+        raise RecordError(f"{where}: not JSON, or cut short ({error})") from None
+    if not isinstance(said, dict) or (said.get("format"), said.get("version")) != (FORMAT, VERSION):
+        raise RecordError(f"{where}: expected {FORMAT} version {VERSION}, as `crosswind shrink` writes it")
+    return _checked(said, where)
+
+
+def _checked(said: Mapping[str, Any], where: str, *, simulated: bool = True) -> Saved:
+    plan = said.get("plan")
+    if not isinstance(plan, dict):
+        raise RecordError(f"{where}: there is no plan; the run was probably interrupted")
+    if full_name(str(plan.get("cluster"))) != SIMULATOR:
+        if simulated:
+            raise RecordError(
+                f"{where}: a run of cluster {plan.get('cluster')!r}; only the simulator repeats a run step by"
+                f" step; `pytest --schedule={Path(where).parent}` repeats its faults"
+            )
+        said = {**said, "tuning": {}, "trace_hash": ""}
+    tuning, trace_hash, kinds = said.get("tuning"), said.get("trace_hash"), said.get("kinds")
+    if not isinstance(tuning, dict) or not isinstance(trace_hash, str) or not isinstance(kinds, list):
+        raise RecordError(f"{where}: no tuning or trace_hash; the run was probably interrupted")
+    try:
+        made = Plan.from_json({**plan, "schedule": None})  # its file may be gone, and is saved here
+        schedule = from_json(said.get("schedule"))
+        tuned = Tuning(knobs.from_json(tuning["knobs"]), bool(tuning.get("workers"))) if tuning else None
+    except (PlanError, ScheduleError, knobs.KnobError) as error:
+        raise RecordError(f"{where}: {error}") from None
+    except TypeError:
+        known = ", ".join(field.name for field in fields(Plan))
+        raise RecordError(
+            f"{where}: the plan was saved by another version; this version expects {known}"
+        ) from None
+    return Saved(made, schedule, tuned, trace_hash, tuple(dict.fromkeys(map(str, kinds))))

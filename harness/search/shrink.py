@@ -1,0 +1,191 @@
+"""Find the smallest schedule that still shows the same kind of violation, by delta debugging.
+
+Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002: leave out halves, then
+quarters and so on, as long as the violation stays. The simulator draws randomness by counter, so leaving
+out a fault does not change the other draws.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs
+from crosswind.harness.search.probe import probe
+from crosswind.harness.search.saved import Saved
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.bursts import pairs
+from crosswind.nemesis.nemesis import Step
+from crosswind.nemesis.packets import PacketNemesis
+from crosswind.nemesis.schedule import Schedule, in_order
+
+# Faults are shortened to these shares of their length.
+SHARES = (0.25, 0.5, 0.75)
+SHORTEST_S = 0.05
+# The most runs that one shrinking may take.
+TRIES = 400
+
+Fault = tuple[Step, Step]
+
+
+@dataclass
+class Shrunk:
+    """The result. saved: the smallest run. tries, took_s: runs and seconds it took. before, after: faults"""
+
+    saved: Saved
+    tries: int
+    took_s: float
+    before: int
+    after: int
+
+
+@dataclass(frozen=True, slots=True)
+class Shown:
+    """The violations of a run. kinds: the first one first. trace_hash: "" on real processes"""
+
+    kinds: tuple[str, ...]
+    trace_hash: str = ""
+
+
+# Repeats a run; a second argument is the kind of violation that is looked for (None: any).
+Repeat = Callable[[Saved, str | None], Shown]
+
+
+class CannotShrinkError(Exception):
+    """The run shows no violation, so there is nothing to shrink."""
+
+
+def simulated(one: Saved, kind: str | None) -> Shown:
+    """Repeat a run of the simulator."""
+    found = probe(one.plan, schedule=one.schedule, tuning=one.tuning)
+    return Shown(tuple(finding.kind for finding in found.findings), f"{found.trace_hash:016x}")
+
+
+def shrink(
+    was: Saved,
+    limit_s: float = 60.0,
+    repeat: Repeat = simulated,
+    clock: Callable[[], float] = time.process_time,
+) -> Shrunk:
+    """Make a failing run's schedule, then its tuning and its length, as small as possible.
+
+    limit_s: seconds of `clock`. Raises CannotShrinkError if the run, repeated, shows no violation.
+    """
+    return _Shrinking(was, limit_s, repeat, clock).run()
+
+
+class _Shrinking:
+    def __init__(self, was: Saved, limit_s: float, repeat: Repeat, clock: Callable[[], float]) -> None:
+        self._limit_s, self._repeat, self._clock = limit_s, repeat, clock
+        self._began_s = clock()
+        self._tries = 0
+        self._was = was
+        first = self._probe(was, None)
+        if not first.kinds:
+            raise CannotShrinkError("this run, repeated, shows no violation; there is nothing to shrink")
+        # Later violations may be consequences of the first.
+        self._kind = first.kinds[0]
+        self._best = replace(was, kinds=(self._kind,))
+        self._trace_hash = first.trace_hash
+
+    def run(self) -> Shrunk:
+        before = len(pairs(self._was.schedule))
+        self._fewer(lambda fault: not _is_noise(fault))
+        self._fewer(_is_noise)
+        self._plainer()
+        self._shorter()
+        self._end_sooner()
+        # The shorter run with plainer tuning may need fewer faults.
+        schedule = self._best.schedule
+        self._fewer(lambda fault: True)
+        if self._best.schedule != schedule:
+            self._end_sooner()
+        best = replace(self._best, trace_hash=self._trace_hash)
+        after = len(pairs(best.schedule))
+        return Shrunk(best, self._tries, self._clock() - self._began_s, before, after)
+
+    def _fewer(self, about: Callable[[Fault], bool]) -> None:
+        """Leave out as many faults as possible among those for which `about` is true."""
+        faults = [fault for fault in pairs(self._best.schedule) if about(fault)]
+        rest = [fault for fault in pairs(self._best.schedule) if not about(fault)]
+        if faults and self._try(_schedule(rest)):
+            return
+        pieces = 2
+        while len(faults) >= 2:
+            for kept in _without_a_piece(faults, pieces):
+                if self._try(_schedule([*rest, *kept])):
+                    faults, pieces = kept, max(pieces - 1, 2)
+                    break
+            else:
+                if pieces >= len(faults):
+                    return
+                pieces = min(2 * pieces, len(faults))
+
+    def _plainer(self) -> None:
+        """Tune the simulated cluster like real ones."""
+        if self._best.tuning is None:
+            return
+        self._attempt(replace(self._best, tuning=replace(self._best.tuning, knobs=Knobs(), workers=False)))
+        self._attempt(replace(self._best, tuning=replace(self._best.tuning, workers=False)))
+
+    def _shorter(self) -> None:
+        """Shorten each fault as far as possible."""
+        for number in [inject.number for inject, _ in pairs(self._best.schedule)]:
+            for share in SHARES:
+                faults = pairs(self._best.schedule)
+                shorter = [_cut(fault, share) if fault[0].number == number else fault for fault in faults]
+                if self._try(_schedule(shorter)):
+                    break
+
+    def _end_sooner(self) -> None:
+        """End the load soon after the last fault."""
+        faults = pairs(self._best.schedule)
+        names = tuple(dict.fromkeys(inject.nemesis for inject, _ in faults)) or ("none",)
+        plan = replace(self._best.plan, nemeses=names)
+        over_s = max((heal.at_s for _, heal in faults), default=0.0)
+        for calm_s in (1.0, 3.0):
+            limit_s = max(3.0, round(over_s + calm_s, 1))
+            shorter = replace(plan, time_limit_s=min(limit_s, plan.time_limit_s))
+            is_smaller = shorter.length_s < self._best.plan.length_s or names != self._best.plan.nemeses
+            if is_smaller and self._attempt(replace(self._best, plan=shorter)):
+                return
+
+    def _try(self, schedule: Schedule) -> bool:
+        return schedule != self._best.schedule and self._attempt(replace(self._best, schedule=schedule))
+
+    def _attempt(self, smaller: Saved) -> bool:
+        """Return whether this smaller run still shows the violation, and keep it if so."""
+        if smaller == self._best or self._tries >= TRIES:
+            return False
+        if self._clock() - self._began_s > self._limit_s:
+            return False
+        now = self._probe(smaller, self._kind)
+        if self._kind not in now.kinds:
+            return False
+        self._best, self._trace_hash = smaller, now.trace_hash
+        return True
+
+    def _probe(self, one: Saved, kind: str | None) -> Shown:
+        self._tries += 1
+        return self._repeat(one, kind)
+
+
+def _schedule(faults: Sequence[Fault]) -> Schedule:
+    return in_order([step for fault in faults for step in fault])
+
+
+def _is_noise(fault: Fault) -> bool:
+    return isinstance(NEMESES[fault[0].nemesis], PacketNemesis)
+
+
+def _without_a_piece(faults: Sequence[Fault], pieces: int) -> Iterator[list[Fault]]:
+    size = -(-len(faults) // pieces)
+    for start in range(0, len(faults), size):
+        yield [*faults[:start], *faults[start + size :]]
+
+
+def _cut(fault: Fault, share: float) -> Fault:
+    inject, heal = fault
+    length_s = max(SHORTEST_S, (heal.at_s - inject.at_s) * share)
+    return inject, replace(heal, at_s=round(inject.at_s + length_s, 3))

@@ -1,0 +1,201 @@
+"""Sweeps: many seeds in the simulator, counted by what they show."""
+
+from __future__ import annotations
+
+import gc
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Executor, Future, wait
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any
+
+from crosswind.harness.errors import ExecutorError
+from crosswind.harness.plan import SIMULATOR, Plan
+from crosswind.harness.search.probe import OutOfTimeError, Probe, probe
+
+WORKLOADS = ("append", "register")
+NEMESES = ("swarm",)
+RATE = 8.0
+CONCURRENCY = 5
+# The share of the seeds that have five voters, and else three.
+FIVE_VOTERS = 0.15
+# After so many operations of one kind, one of them must have succeeded.
+MANY = 100
+# Seeds in one task.
+CHUNK = 10
+# A planted bug changes the whole process, and Dask may run several tasks in one.
+_ALONE = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True)
+class Campaign:
+    """The options of a sweep.
+
+    first, seeds: the seeds. workloads: the seeds take turns with them
+    nodes: voters; None: 3, and 5 for some of the seeds. limit_s: of wall-clock time, or None
+    count_all: go on after the first violation. inside: check every step, not only the clients' history
+    """
+
+    first: int = 1
+    seeds: int = 1000
+    workloads: tuple[str, ...] = WORKLOADS
+    nemeses: tuple[str, ...] = NEMESES
+    mutant: str | None = None
+    nodes: int | None = None
+    rate: float = RATE
+    concurrency: int = CONCURRENCY
+    limit_s: float | None = None
+    count_all: bool = False
+    inside: bool = True
+
+    def plan(self, seed: int) -> Plan:
+        """Return the plan of this seed's run. Raises PlanError."""
+        return Plan(
+            self.workloads[seed % len(self.workloads)],
+            self.nemeses,
+            seed,
+            SIMULATOR,
+            rate=self.rate,
+            concurrency=self.concurrency,
+            nodes=self.nodes or (5 if Random(f"{seed}/nodes").random() < FIVE_VOTERS else 3),
+            mutant=self.mutant,
+        )
+
+
+@dataclass
+class Tally:
+    """The results of a sweep so far. wall_s: since it began."""
+
+    probes: int = 0
+    simulated_s: float = 0.0
+    cpu_s: float = 0.0
+    operations: int = 0
+    vacuous: Counter[str] = field(default_factory=Counter)
+    invoked: Counter[str] = field(default_factory=Counter)
+    ok: Counter[str] = field(default_factory=Counter)
+    found: list[Probe] = field(default_factory=list)
+    wall_s: float = 0.0
+
+    def add(self, one: Probe) -> None:
+        self.probes += 1
+        self.simulated_s += one.simulated_s
+        self.cpu_s += one.cpu_s
+        self.operations += one.operations
+        self.invoked.update(one.invoked)
+        self.ok.update(one.ok)
+        if one.findings:
+            self.found.append(one)
+        elif one.vacuous:
+            self.vacuous[one.vacuous] += 1
+
+    @property
+    def by_checker(self) -> dict[str, int]:
+        """Return {checker: runs in which it found a violation}."""
+        counts = Counter(by for one in self.found for by in dict.fromkeys(f.by for f in one.findings))
+        return dict(sorted(counts.items()))
+
+    @property
+    def never_ok(self) -> dict[str, int]:
+        """Return {kind of operation that was invoked often and never succeeded: how often}."""
+        return {f: n for f, n in sorted(self.invoked.items()) if n >= MANY and not self.ok[f]}
+
+    @property
+    def showed_nothing(self) -> bool:
+        """Whether no run could have shown a violation, or none of one kind of operation succeeded."""
+        return self.vacuous.total() == self.probes or bool(self.never_ok)
+
+    @property
+    def first_failing_seed(self) -> int | None:
+        return min((one.plan.seed for one in self.found), default=None)
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "seeds": self.probes,
+            "violations": self.by_checker,
+            "vacuous": self.vacuous.total(),
+            "never_ok": self.never_ok,
+            "simulated_s": round(self.simulated_s, 1),
+            "cpu_s": round(self.cpu_s, 2),
+            "wall_s": round(self.wall_s, 2),
+            "operations": self.operations,
+            "first_failing_seed": self.first_failing_seed,
+        }
+
+
+def sweep(
+    campaign: Campaign,
+    executor: Executor,
+    at_a_time: int,
+    show: Callable[[Tally], None] = lambda tally: None,
+) -> Tally:
+    """Run seed after seed until one shows a violation (unless count_all), or the seeds or the time run out.
+
+    at_a_time: tasks to keep in flight. show: called with the tally after each task
+    Raises ExecutorError if a process ends before its task is done.
+    """
+    tally, began_s = Tally(), time.monotonic()
+    until_s = None if campaign.limit_s is None else time.time() + campaign.limit_s
+    chunks = _chunks(campaign)
+    running: dict[Future[list[Probe]], range] = {}
+    over = False
+    while True:
+        while not over and len(running) < at_a_time and (chunk := next(chunks, None)) is not None:
+            running[executor.submit(probe_all, campaign, chunk, until_s)] = chunk
+        if not running:
+            return tally
+        for future in _done(running):
+            try:
+                probes = future.result()
+            except BrokenExecutor:
+                seeds = sorted(seed for chunk in running.values() for seed in chunk)
+                raise ExecutorError(
+                    f"a process ended while it ran one of the seeds {seeds[0]} to {seeds[-1]}; was it killed,"
+                    " perhaps for lack of memory? Sweep these seeds again with --jobs=1"
+                ) from None
+            del running[future]
+            for one in probes:
+                tally.add(one)
+        tally.wall_s = time.monotonic() - began_s
+        out_of_time = campaign.limit_s is not None and tally.wall_s >= campaign.limit_s
+        over = out_of_time or (bool(tally.found) and not campaign.count_all)
+        show(tally)
+
+
+def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = None) -> list[Probe]:
+    """Run the seeds in order, up to the first violation unless the campaign counts all.
+
+    until_s: wall-clock time (time.time()) at which to stop; the run that is under way then does not count
+    """
+    probes: list[Probe] = []
+    with _ALONE:
+        gc.disable()  # it would scan everything that the process holds, again and again
+        try:
+            for seed in seeds:
+                probes.append(probe(campaign.plan(seed), inside=campaign.inside, until_s=until_s))
+                if probes[-1].findings and not campaign.count_all:
+                    break
+        except OutOfTimeError:
+            pass
+        finally:
+            gc.collect()
+            gc.freeze()
+            gc.enable()
+    return probes
+
+
+def _chunks(campaign: Campaign) -> Iterator[range]:
+    """Yield the seeds in groups, small ones first, so that a bug that shows at once is reported at once."""
+    at, end, size = campaign.first, campaign.first + campaign.seeds, 1
+    while at < end:
+        yield range(at, min(at + size, end))
+        at += size
+        size = min(2 * size, CHUNK)
+
+
+def _done(running: dict[Future[list[Probe]], range]) -> list[Future[list[Probe]]]:
+    """Wait until any task is done; return all that are, in the order in which they were submitted."""
+    wait(running, return_when=FIRST_COMPLETED)
+    return [future for future in running if future.done()]
