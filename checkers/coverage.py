@@ -30,7 +30,7 @@ def coverage(history: History) -> Verdict:
     invoked = Counter(call.invoke.f for call in calls)
     ok = Counter(call.invoke.f for call in calls if call.type == "ok")
     proven = sum(fault.took_effect for fault in faults)
-    struck = Counter(fault.nemesis for fault in faults)
+    struck = Counter(fault.word for fault in faults)
     effect = " that all took effect" if proven == len(faults) else f", {proven} of which took effect"
     under = f"under {count(len(faults), 'fault')}{effect}" if faults else "without faults"
     return conclude(
@@ -76,19 +76,20 @@ def _too_few(invoked: Counter[str], ok: Counter[str], of_roll_call: int) -> Iter
 def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     planned = history.facts.get("nemeses") or ()
     for nemesis in planned:
-        if nemesis not in ("none", SWARM) and all(fault.nemesis != nemesis for fault in faults):
+        if nemesis not in ("none", SWARM) and all(fault.word != nemesis for fault in faults):
             yield f"{nemesis} was planned, but injected no fault"
     if SWARM in planned:
         # Its faults are random and overlap, so some of them may have nothing to affect.
         if not any(fault.took_effect for fault in faults):
             yield f"{SWARM} was planned, but none of its {len(faults)} faults shows proof that it took effect"
         return
-    proven = {fault.nemesis for fault in faults if fault.took_effect}
+    proven = {fault.word for fault in faults if fault.took_effect}
     # Nodes of a user's system may have nothing to say to each other just then, so one proven fault is enough. But
     # where users' own commands prove faults, all of them must succeed.
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"
+    proven -= set(history.facts.get("own_faults", ()))
     for fault in faults:
-        if not fault.took_effect and not (may_be_quiet and fault.nemesis in proven):
+        if not fault.took_effect and not (may_be_quiet and fault.word in proven):
             yield f"{_name(fault)} shows no proof that it took effect" + (
                 f": {fault.summary}" if fault.summary else ""
             )
@@ -96,8 +97,8 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
 
 def _apart(calls: list[Call], faults: list[FaultWindow]) -> Iterator[str]:
     """Yield a reason for each nemesis during whose faults no operation was in flight."""
-    for nemesis in sorted({fault.nemesis for fault in faults}):
-        windows = [fault for fault in faults if fault.nemesis == nemesis]
+    for nemesis in sorted({fault.word for fault in faults}):
+        windows = [fault for fault in faults if fault.word == nemesis]
         if not any(_overlaps(call, fault) for fault in windows for call in calls):
             yield f"no operation was under way during any {nemesis}"
 
@@ -111,4 +112,4 @@ def _overlaps(call: Call, fault: FaultWindow) -> bool:
 
 def _name(fault: FaultWindow) -> str:
     on = f" of {listed(fault.nodes)}" if fault.nodes else ""
-    return f"{fault.nemesis} {fault.target}{on} (step {fault.step})".replace("  ", " ")
+    return f"{fault.word} {fault.target}{on} (step {fault.step})".replace("  ", " ")

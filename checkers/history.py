@@ -81,6 +81,12 @@ class FaultWindow:
     took_effect: bool
     evidence: dict[str, Any]
     summary: str = ""
+    aim: str = ""
+
+    @property
+    def word(self) -> str:
+        """Return the fault as a plan names it: with the role or the node that it was aimed at, as "kill:api"."""
+        return f"{self.nemesis}:{self.aim}" if self.aim else self.nemesis
 
 
 @dataclass(frozen=True)
@@ -228,6 +234,7 @@ def _window(step: int, seen: dict[tuple[str, bool], Op]) -> FaultWindow:
         step=step,
         nemesis=inject.f,
         target=str(inject.value.get("target", "")),
+        aim=str(inject.value.get("aim", "")),
         nodes=hit or freed,
         inject_ns=inject.time_ns,
         injected_ns=injected.time_ns if injected is not None else inject.time_ns,

@@ -8,6 +8,8 @@ faults break.
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterator
 
 from crosswind.checkers.calm import still_harmed
@@ -28,7 +30,9 @@ def progress(history: History) -> Verdict:
     changes = _leaderships(history)[1:]
     served_ns = [call.completion.time_ns for call in history.calls() if call.completion and call.type == "ok"]
     led = f"; the leader changed {count(len(changes), 'time')}" if has_leaders(history) else ""
-    during = f" during and after {count(len(faults), 'fault')}" if faults else ""
+    served_ns.sort()
+    amid = sum(_served_during(fault, served_ns) for fault in faults)
+    during = f" during {amid} of {count(len(faults), 'fault')}, and after the last" if faults else ""
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
     return conclude(
         NAME,
@@ -126,15 +130,22 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     hits, taken_over = [], False
     for fault in _of_few(history, faults):
         before = [node for at_ns, node in leaderships if at_ns <= fault.inject_ns]
-        if fault.nemesis in DEPOSING and before and before[-1] in fault.nodes:
+        leading = _leading(history, fault.inject_ns) if history.facts.get("sharded") else before[-1:]
+        if fault.nemesis in DEPOSING and set(leading) & set(fault.nodes):
             hits.append(fault)
-            taken_over |= any(at_ns > fault.inject_ns and node != before[-1] for at_ns, node in leaderships)
+            taken_over |= any(at_ns > fault.inject_ns and node not in leading for at_ns, node in leaderships)
     if hits and not taken_over:
         yield (
             f"the leader was hit by {count(len(hits), 'fault')} of {_lengths(hits)}, but no other node took"
             f" over. Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"
             " have the system notice failures sooner"
         )
+
+
+def _leading(history: History, at_ns: int) -> list[str]:
+    """Return the nodes that led by their last answer before this time."""
+    roles = {said["node"]: said["role"] for said in history.observations if said["time_ns"] <= at_ns}
+    return [node for node, role in roles.items() if role == "leader"]
 
 
 def _no_service(history: History, faults: list[FaultWindow], served_ns: list[int]) -> Iterator[str]:
@@ -145,7 +156,7 @@ def _no_service(history: History, faults: list[FaultWindow], served_ns: list[int
         for fault in _of_few(history, faults)
         if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= least_ns
     ]
-    if windows and not any(_within(at_ns, fault) for fault in windows for at_ns in served_ns):
+    if windows and not any(_served_during(fault, served_ns) for fault in windows):
         yield (
             f"no operation succeeded during {count(len(windows), 'fault')} of {_lengths(windows)} that left"
             " most nodes alone; if a failover takes longer, raise failover_s"
@@ -153,9 +164,18 @@ def _no_service(history: History, faults: list[FaultWindow], served_ns: list[int
 
 
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
-    """Return the faults that left a majority of the nodes alone, together with others at the same time."""
-    nodes = len(history.facts.get("nodes") or ())
-    return [fault for fault in faults if len(_hit_during(fault, faults)) <= (nodes - 1) // 2]
+    """Return the faults that left a majority of each role alone, together with others at the same time."""
+    facts = history.facts
+    roles = {} if facts.get("equal_nodes", True) else facts["roles"]
+    sizes = Counter(map(roles.get, facts.get("nodes") or ()))
+    return [
+        fault
+        for fault in faults
+        if fault.word not in facts.get("own_faults", ())  # what such a fault leaves possible is not known
+        and all(
+            2 * hit < sizes[role] for role, hit in Counter(map(roles.get, _hit_during(fault, faults))).items()
+        )
+    ]
 
 
 def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
@@ -169,8 +189,9 @@ def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
     }
 
 
-def _within(at_ns: int, fault: FaultWindow) -> bool:
-    return fault.injected_ns <= at_ns <= (fault.heal_ns or at_ns)
+def _served_during(fault: FaultWindow, served_ns: list[int]) -> bool:
+    first = bisect_left(served_ns, fault.injected_ns)
+    return first < len(served_ns) and served_ns[first] <= (fault.heal_ns or math.inf)
 
 
 def _lengths(faults: list[FaultWindow]) -> str:

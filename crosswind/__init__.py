@@ -18,10 +18,12 @@ if TYPE_CHECKING:
     from crosswind.clusters.disks.disk import Disk
     from crosswind.harness.api import run
     from crosswind.system.interface import Fail, Fault, Node, Start
+    from crosswind.system.program import Program
 
-__all__ = ["Disk", "Fail", "Fault", "Node", "Recording", "Start", "run"]
+__all__ = ["Disk", "Fail", "Fault", "Node", "Program", "Recording", "Start", "run"]
 _HOMES = {
     "Disk": "crosswind.clusters.disks.disk",
+    "Program": "crosswind.system.program",
     "Recording": "crosswind.harness.recording",
     "run": "crosswind.harness.api",
 }

@@ -2,45 +2,58 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan
-from crosswind.harness.plugin.options import draw_seed
 from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.harness.system import subject
 from crosswind.reports.text import failure
 from crosswind.system.loading import word_of
 
 
 def run(
-    system: type[Any],
-    workload: str = "register",
-    nemesis: str | Sequence[str] = "partition",
+    system: Any,
+    workload: Any = "register",
+    nemesis: Any = "partition",
     *,
+    checks: Any = (),
     seed: int | None = None,
+    shrink: bool = False,
     **options: Any,
 ) -> Result:
     """Test a system under faults, and raise AssertionError unless the verdict is yes.
 
-    system:  a class at the top level of its file, in the shape that `crosswind new` shows
-    nemesis: faults, all in one run: "partition,kill", or a list of names
-    seed:    decides every random choice; None: drawn
-    options: further fields of crosswind.harness.plan.Plan, such as nodes=5 or time_limit_s=30
+    system:   a class in the shape that `crosswind new` shows, an object of one, or a value of --system
+    workload: the name of one of ours, or your own
+    nemesis:  faults, all in one run: "partition,kill:api", or a list of such names and of your own faults
+    checks:   functions that judge the history, besides the workload's own check
+    seed:     decides every random choice; None: that of --seed, or a drawn one
+    shrink:   after a failure, look for the fewest faults that still show it
+    options:  further fields of crosswind.harness.plan.Plan, such as nodes=5 or time_limit_s=30
     Raises PlanError for what the system does not support.
     """
     __tracebackhide__ = True
-    word = word_of(system)
-    subject.cache_clear()  # the file may have been loaded before, as another class
-    names = nemesis.split(",") if isinstance(nemesis, str) else nemesis
     try:
-        plan = Plan(workload, tuple(names), draw_seed() if seed is None else seed, system=word, **options)
+        seed = seed_of_test() if seed is None else seed
+        plan = Plan(
+            word_of(workload), _words(nemesis), seed, system=word_of(system), checks=_words(checks), **options
+        )
     except PlanError as error:
         raise error.with_traceback(None) from None
     result = run_plan(plan, Path.cwd() / RUNS)
+    if shrink and result.validity is Validity.NO:
+        from crosswind.harness.search.repeat import shrink_result
+
+        raise AssertionError(f"{failure(result.directory)}\n{shrink_result(result)}")
     if result.validity is not Validity.YES:
         raise AssertionError(failure(result.directory))
     return result
+
+
+def _words(given: Any) -> tuple[str, ...]:
+    if isinstance(given, str):
+        return tuple(word.strip() for word in given.split(","))
+    return tuple(map(word_of, given if isinstance(given, (list, tuple, set, frozenset)) else [given]))

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+from difflib import get_close_matches
+
 
 class PlanError(ValueError):
     """A plan that cannot run; the message says what is wrong and what was expected."""
@@ -13,3 +16,11 @@ class ExecutorError(Exception):
 
 class RehearsalError(Exception):
     """An operation that does not succeed even without faults, so that a run could show nothing."""
+
+
+def known(what: str, name: str, registry: Collection[str]) -> None:
+    """Raise PlanError unless the registry has the name."""
+    if name not in registry:
+        close = get_close_matches(name, registry, n=1)
+        hint = f"; did you mean {close[0]}?" if close else ""
+        raise PlanError(f"--{what}={name}: no such {what}; there are: {', '.join(registry)}{hint}")

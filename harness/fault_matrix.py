@@ -6,6 +6,7 @@ from typing import Any
 
 from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.clusters.user.running import FAULTS
+from crosswind.harness import orchestrator
 from crosswind.harness.system import CLUSTERS as OF_USERS
 from crosswind.harness.system import supported
 
@@ -37,4 +38,5 @@ class Most(Led, metaclass=_HasAll):
 
 def faults(way: str, system: type[Any] = Most) -> list[str]:
     """Return the nemeses that do something. system: what a user's class has"""
-    return [name for name in supported(WAYS[way], None if way in CLUSTERS else system) if name != "none"]
+    names = orchestrator.supported(way) if way in CLUSTERS else supported(WAYS[way], system)
+    return [name for name in names if name != "none"]

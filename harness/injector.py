@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from crosswind.harness.clock import now_s
+from crosswind.harness.protocols import Cluster
 from crosswind.harness.recorder import Recorder
 from crosswind.nemesis import NEMESES
-from crosswind.nemesis.nemesis import Evidence, Step
+from crosswind.nemesis.nemesis import Evidence, Nemesis, Step
 from crosswind.nemesis.states import reached
 
 # A fault that takes longer to begin or to end keeps the rest of the schedule waiting: starting three nodes takes
@@ -20,10 +21,11 @@ DONE_WITHIN_S = 1.0
 _CLOCK_TICK_S = 1e-6
 
 
-class Harm:
+class Injector:
     """One run's faults. `now` names those at work, for the live line.
 
     done_within_s: instead of DONE_WITHIN_S; infinite in the simulator, where no host is late
+    known: the run's nemeses by name. after_step: an operator's work after each step of the schedule
     late_s: how long slow steps have kept the schedule waiting. All that follows, and the end, comes as much later,
         so that clients find a working system between two faults on a busy host, too
     """
@@ -31,12 +33,15 @@ class Harm:
     def __init__(
         self,
         schedule: Sequence[Step],
-        cluster: Any,
+        cluster: Cluster,
         recorder: Recorder,
         time_limit_s: float,
         *,
         done_within_s: float = DONE_WITHIN_S,
+        known: Mapping[str, Nemesis] = NEMESES,
+        after_step: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        self._known, self._after_step = known, after_step
         self._done_within_s = done_within_s
         self._schedule = schedule
         self._time_limit_s = time_limit_s
@@ -60,18 +65,18 @@ class Harm:
     async def run(self) -> None:
         """Plays the schedule. Each nemesis has a timeline of its own, so that a slow step of one does not
         delay another's."""
-        names = dict.fromkeys(step.nemesis for step in self._schedule)
+        names = dict.fromkeys(step.word for step in self._schedule)
         began = now_s()
         async with asyncio.TaskGroup() as group:
             for name in names:
-                steps = [step for step in self._schedule if step.nemesis == name]
+                steps = [step for step in self._schedule if step.word == name]
                 group.create_task(self._play(steps, began))
 
     async def heal(self) -> None:
         """Heals what is still broken, whatever happened before; errors are kept, and the rest is healed."""
         for number in list(self._open):
             step = self._open[number]
-            await self._act(Step(number, step.at_s, step.nemesis, "heal", step.target, step.options))
+            await self.act(replace(step, action="heal"))
 
     async def _play(self, steps: Sequence[Step], began: float) -> None:
         """A fault lasts as long as the schedule says, even where the one before took longer than planned to
@@ -85,13 +90,25 @@ class Harm:
                     self.left_out.append(step.number)
                     continue
                 came = await self._wait_for_state(step, began)
-                await self._act(step, "" if came else f"the state {step.when} did not come in time")
+                await self.act(step, "" if came else f"the state {step.when} did not come in time")
+                await self._operate()
                 injected[step.number] = step, now_s()
             elif step.number in injected:
                 begun, since = injected.pop(step.number)
                 await asyncio.sleep(max(0.0, since + step.at_s - begun.at_s - now_s()))
                 await self._wait_for_state(step, began)
-                await self._act(step)
+                await self.act(step)
+                await self._operate()
+
+    async def _operate(self) -> None:
+        if self._after_step is not None and not self.stuck:
+            due = now_s() + self._done_within_s
+            await self._after_step()
+            self._count_delay(due)
+
+    def _count_delay(self, due: float) -> None:
+        self.late_s += max(0.0, now_s() - max(due, self._counted_until))
+        self._counted_until = now_s()
 
     async def _sleep_until(self, due: float) -> None:
         while (left_s := due + self.late_s - now_s()) > _CLOCK_TICK_S:
@@ -102,11 +119,12 @@ class Harm:
         left_s = began + self._time_limit_s + self.late_s - now_s()
         return not step.when or await reached(self._cluster, step.when, left_s)
 
-    async def _act(self, step: Step, hindered: str = "") -> None:
-        """hindered: why the fault cannot be injected"""
-        nemesis = NEMESES[step.nemesis]
+    async def act(self, step: Step, hindered: str = "") -> Evidence:
+        """Inject or heal one fault, record that, and return the evidence. hindered: why the fault cannot be injected"""
+        nemesis = self._known.get(step.nemesis) or NEMESES[step.nemesis]
         act: Callable[..., Any] = nemesis.inject if step.action == "inject" else nemesis.heal
         said = {"step": step.number, "action": step.action, "target": step.target}
+        said |= {"aim": step.aim} if step.aim else {}
         if step.action == "inject":
             self._open[step.number] = step
         self._recorder.nemesis("invoke", step.nemesis, said)
@@ -131,8 +149,7 @@ class Harm:
         finally:
             if step.action == "heal":
                 self._open.pop(step.number, None)
-        self.late_s += max(0.0, now_s() - max(due, self._counted_until))
-        self._counted_until = now_s()
+        self._count_delay(due)
         if step.action == "heal" and step.number in self._failed:  # the heal's evidence is the final one
             evidence = replace(evidence, took_effect=False, summary=self._failed[step.number])
         self._recorder.nemesis(
@@ -147,3 +164,7 @@ class Harm:
             },
             failed,
         )
+        return evidence
+
+
+Harm = Injector  # its name in earlier releases

@@ -13,7 +13,9 @@ from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.nemesis import NEMESES
 from crosswind.reports.record import RecordError, Run
 from crosswind.system import ORCHESTRATOR
+from crosswind.system.loading import is_own
 from crosswind.workloads import WORKLOADS
+from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.workload import Workload
 
 # Checkers of any system's run; all others that every run has need the orchestrator's event logs.
@@ -47,9 +49,18 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
             raise RecordError(f"{run.path}: {error}") from None
     elif options:
         raise RecordError(f"{run.path}: its workload takes no {', '.join(options)}")
+    verdicts += _own_verdicts(run)
     if crash is not None:
         verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
     return verdicts
+
+
+def _own_verdicts(run: Run) -> list[Verdict]:
+    """Return the stored verdicts of the user's own checks. Their code is never loaded here."""
+    if _workload(run) is not OwnWorkload and not run.meta["plan"].get("checks"):
+        return []
+    stored = [verdict for verdict in run.verdicts or () if verdict.evidence.get("own")]
+    return stored or [Verdict("own checks", Validity.UNKNOWN, "the run ended before they could judge it")]
 
 
 def model_of(run: Run) -> str | None:
@@ -58,7 +69,12 @@ def model_of(run: Run) -> str | None:
 
 
 def _model_options(run: Run, model: str, given: dict[str, Any]) -> dict[str, Any]:
-    options = {"consistency": run.meta["plan"].get("consistency"), **_workload(run).model_options, **given}
+    stated = run.history.facts.get("consistency") if "consistency" in judge_of(model).options else None
+    options = {
+        "consistency": run.meta["plan"].get("consistency") or stated,
+        **_workload(run).model_options,
+        **given,
+    }
     redelivers = given.get("at_least_once") or run.history.facts.get("delivery") == "at-least-once"
     if redelivers and "at_least_once" in judge_of(model).options:
         # Such a delivery excuses no loss, unless the user asks for that too.
@@ -80,6 +96,8 @@ def _check(name: str, checker: Checker, history: History, *, refuses: bool = Fal
 def _workload(run: Run) -> type[Workload]:
     plan = run.meta.get("plan")
     name = plan.get("workload") if isinstance(plan, dict) else None
+    if isinstance(name, str) and is_own(name):
+        return OwnWorkload
     if not isinstance(name, str) or name not in WORKLOADS:
         known = ", ".join(WORKLOADS)
         raise RecordError(f"{run.path / 'run.json'}: plan.workload is {name!r}; expected one of: {known}")
@@ -88,6 +106,8 @@ def _workload(run: Run) -> type[Workload]:
 
 def _checkers_of_nemeses(run: Run) -> list[str]:
     names = run.meta["plan"].get("nemeses", ())
+    if isinstance(names, (list, tuple)):
+        names = [str(word).partition(":")[0] for word in names if not is_own(str(word))]
     if not isinstance(names, (list, tuple)) or any(str(name) not in NEMESES for name in names):
         known = ", ".join(NEMESES)
         raise RecordError(f"{run.path / 'run.json'}: plan.nemeses is {names!r}; expected some of: {known}")

@@ -3,105 +3,46 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 from functools import partial
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
 from crosswind.checkers.history import Op
 from crosswind.harness.clock import now_s
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.plan import Plan
+from crosswind.harness.protocols import Client, Cluster, Slot
 from crosswind.harness.recorder import Recorder
-from crosswind.system import ORCHESTRATOR
 from crosswind.system.interface import Fail
-from crosswind.system.orchestrator.client import Service
-from crosswind.system.orchestrator.operations import Operations
 from crosswind.workloads.answers import ShapeError
-from crosswind.workloads.append import Lists
 from crosswind.workloads.workload import Unfinished, Workload
 
 OPEN_TIMEOUT_S = 5.0
 ASK_TWICE = 0.1  # share of a retrying client's commands that are sent again although answered
 PAUSE_S = 0.05  # before an operation that was refused is tried again
-COMMANDS_EVERY_S = 0.5  # the control plane's, where the workload is the workers'
-
-
-class Client(Protocol):
-    """One logical client, besides the methods that workloads call.
-
-    node, index: the node that was asked last, and the log index that the operation took; None: not known
-    uncertain:   exceptions after which nobody knows whether the operation happened
-    ask_twice:   send each command again once it is answered, if the system can tell that it is the same
-    """
-
-    node: str | None
-    index: int | None
-    uncertain: tuple[type[Exception], ...]
-    ask_twice: bool
-
-    async def open(self, deadline_s: float) -> None: ...
-    async def close(self) -> None: ...
-
-
-class Target(Protocol):
-    """What the load needs of a cluster."""
-
-    @property
-    def client_sites(self) -> tuple[str, ...]: ...
-    def addresses(self, site: str) -> Mapping[str, str]: ...
-    def worker_addresses(self, site: str) -> Mapping[str, str]: ...
-    def client(
-        self, site: str, *, client_id: str, pinned: str | None, retry: bool, service: Service
-    ) -> Any: ...
-
-
-@dataclass(frozen=True, slots=True)
-class Slot:
-    """A place for one process at a time: where it is, and how it behaves.
-
-    Slots go through the client sites in turn. Every other one retries; of each four, two follow the leader
-    (or go from worker to worker) and two are pinned to their own cloud's node, so that twelve have every
-    behaviour in every place. Those that are pinned and do not retry only read: a write to a leader that was
-    cut off hangs, and whoever waits for it sees nothing of what goes wrong there.
-    """
-
-    number: int
-    site: str
-    pinned: str | None = None
-    retry: bool = False
-    reads_only: bool = False
-    service: Service = "control-plane"
-
-    @classmethod
-    def of(cls, number: int, cluster: Target, service: Service) -> Slot:
-        sites = cluster.client_sites
-        site = sites[number % len(sites)]
-        near = site.removeprefix("client-")  # a cloud or, in a user's system, a node
-        nodes = cluster.addresses(site) if service == "control-plane" else cluster.worker_addresses(site)
-        own = next((node for node in nodes if near in (node, *node.split("-")[1:2])), None)
-        pinned, retry = number % 4 >= 2, number % 2 == 0
-        return cls(number, site, own if pinned else None, retry, pinned and not retry, service)
+COMMANDS_EVERY_S = 0.5  # of the workload that runs beside another
 
 
 class Load:
     """The processes of one run. `run` returns when the time is up and every process has stopped.
 
-    Where workers carry the workload out, one process more appends to lists of its own, so that there is
-    something to be seen of the control plane.
+    Where a workload has a role of its own, one process more writes to the system's usual nodes, so that there is
+    something to be seen of these, too.
     """
 
-    def __init__(self, plan: Plan, workload: Workload, cluster: Target, recorder: Recorder) -> None:
+    def __init__(self, plan: Plan, workload: Workload, cluster: Cluster, recorder: Recorder) -> None:
         self._plan = plan
         self.workload = workload
-        self._by_service: dict[Service, Workload] = {"control-plane": Lists(), workload.service: workload}
-        self._cluster = cluster
+        self._by_role = {"": workload.beside() if workload.beside else workload, workload.role: workload}
+        self._clients = plan.subject.clients(cluster)
         self._recorder = recorder
-        self._draws = Random(f"{plan.seed}/workload/{plan.workload}")
-        self._slots = [Slot.of(number, cluster, workload.service) for number in range(plan.concurrency)]
-        if workload.service != "control-plane":
-            self._slots.append(Slot(plan.concurrency, cluster.client_sites[0]))
+        self._draws = Random(f"{plan.seed}/workload/{workload.name}")
+        sites = self._clients.sites(workload.role)
+        self._site = next(iter(sites))
+        self._slots = [Slot.of(number, sites, workload.role) for number in range(plan.concurrency)]
+        if workload.beside:
+            self._slots.append(Slot(plan.concurrency, self._site))
         self._next_process = len(self._slots)
 
     async def run(self, stop: asyncio.Event) -> None:
@@ -114,10 +55,10 @@ class Load:
             self._stopped.cancel()
 
     async def command(self, deadline_s: float, *, ask_twice: bool = False) -> bool:
-        """Has the control plane acknowledge one drawn write; whether that came in time. Is anyone in
+        """Has the system acknowledge one drawn write; whether that came in time. Is anyone in
         charge?"""
         writes = [self._draw_write]
-        return await self._insist("control-plane", writes, deadline_s, ask_twice=ask_twice) == 1
+        return await self._insist("", writes, deadline_s, ask_twice=ask_twice) == 1
 
     async def rehearse(self, deadline_s: float) -> None:
         """Has each kind of operation succeed once, in calm, so that mistakes in a client show at once. Raises
@@ -125,22 +66,22 @@ class Load:
         workload = self.workload
         for f in workload.operations:
             draw = partial(_draw_one, workload, f, self._draws)
-            if not await self._insist(workload.service, [draw], deadline_s):
-                last = next(op for op in reversed(self._recorder.ops) if op.f == f and op.type != "invoke")
+            if not await self._insist(workload.role, [draw], deadline_s):
+                last = next(op for op in reversed(self._recorder.ops) if op.type != "invoke")
                 raise RehearsalError(
-                    f"before any fault, no {f} succeeded within {deadline_s:g} s; the last one: {last.type},"
-                    f" {last.error}"
+                    f"before any fault, no {f or 'operation'} succeeded within {deadline_s:g} s;"
+                    f" the last one: {last.type}, {last.error}"
                 )
 
     async def final_reads(self, deadline_s: float) -> tuple[int, int]:
         """Reads everything that was ever written to once more; returns (wanted, answered)."""
         reads = self.workload.final_reads()
         draws = [partial(_same, read) for read in reads]
-        return len(reads), await self._insist(self.workload.service, draws, deadline_s)
+        return len(reads), await self._insist(self.workload.role, draws, deadline_s)
 
     async def _insist(
         self,
-        service: Service,
+        role: str,
         draws: Sequence[Callable[[], tuple[str, Any]]],
         deadline_s: float,
         *,
@@ -151,18 +92,18 @@ class Load:
         doubt may have happened, and one value written twice tells nobody which of the two was read."""
         deadline = now_s() + deadline_s
         done = 0
-        async with Caller(self, Slot(0, self._cluster.client_sites[0], service=service)) as caller:
+        async with Caller(self, Slot(0, self._site, role=role)) as caller:
             while done < len(draws) and now_s() < deadline:
                 if await caller.connect():
                     kind = (await caller.ask(*draws[done](), ask_twice=ask_twice)).type
                     done += kind == "ok"
-                    if kind == "fail" or (kind == "info" and self._plan.system != ORCHESTRATOR):
+                    if kind == "fail" or (kind == "info" and not self._clients.has_sessions):
                         await asyncio.sleep(PAUSE_S)
         return done
 
     def caller(self, node: str | None = None) -> Caller:
         """Return a client for single operations, at this node or at any."""
-        return Caller(self, Slot(0, self._cluster.client_sites[0], node, service=self.workload.service))
+        return Caller(self, Slot(0, self._site, node, role=self.workload.role))
 
     def probes(self) -> dict[str, Callable[[], tuple[str, Any]]]:
         """Return functions that draw a write and, if the workload has one, a read."""
@@ -172,10 +113,10 @@ class Load:
     async def _occupy(self, slot: Slot, stop: asyncio.Event) -> None:
         """One process after another in this slot; each lives until an operation's fate is unknown."""
         pace = Random(f"{self._plan.seed}/pace/{slot.number}")
-        is_load = slot.service == self.workload.service
+        is_load = slot.role == self.workload.role
         mean_s = self._plan.concurrency / self._plan.rate if is_load else COMMANDS_EVERY_S
         # Sessions make this safe: a late command has no effect once a later one was applied.
-        goes_on = slot.retry and slot.service == "control-plane" and self._plan.system == ORCHESTRATOR
+        goes_on = slot.retry and not slot.role and self._clients.has_sessions
         due = now_s() + pace.random() * mean_s
         process = slot.number
         while not stop.is_set():
@@ -201,14 +142,7 @@ class Load:
                 await client.close()
 
     async def _open(self, slot: Slot, process: int) -> Client | None:
-        carrier = self._cluster.client(
-            slot.site,
-            client_id=f"p{process}",
-            pinned=slot.pinned,
-            retry=slot.retry,
-            service=slot.service,
-        )
-        client: Client = Operations(carrier) if self._plan.system == ORCHESTRATOR else carrier
+        client = self._clients.make(slot, process)
         no_session: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
             await client.open(OPEN_TIMEOUT_S)
@@ -218,18 +152,18 @@ class Load:
         return client
 
     def _draw(self, slot: Slot) -> tuple[str, Any]:
-        if slot.service != self.workload.service:
+        if slot.role != self.workload.role:
             return self._draw_write()
         return self.workload.draw(self._draws, reads_only=slot.reads_only)
 
     def _draw_write(self) -> tuple[str, Any]:
-        """One for the control plane."""
-        workload = self._by_service["control-plane"]
+        """Draw a write for the system's usual nodes."""
+        workload = self._by_role[""]
         return _draw_one(workload, workload.write, self._draws)
 
     async def _last(self, client: Client, slot: Slot, process: int) -> None:
         """Has a client do what it must do before it is closed."""
-        last = self._by_service[slot.service].last(client)
+        last = self._by_role[slot.role].last(client)
         if last is not None:
             await self._operate(client, slot, process, *last, ask_twice=False)
 
@@ -239,9 +173,11 @@ class Load:
         """Invoke and record one operation; return its completion."""
         complete = partial(self._recorder.complete, process)
         client.ask_twice = ask_twice
+        workload, drawn = self._by_role[slot.role], value
+        value = workload.recorded(drawn)
         self._recorder.invoke(process, f, value, slot.pinned)
         try:
-            seen = await self._by_service[slot.service].call(client, f, value)
+            seen = await workload.call(client, f, drawn)
         except Fail as refusal:
             return complete("fail", f, value, client.node, error=str(refusal), witness=client.index)
         except client.uncertain as doubt:
@@ -308,7 +244,7 @@ class Caller:
 
 def _draw_one(workload: Workload, wanted: str, rng: Random) -> tuple[str, Any]:
     f, value = workload.draw(rng)
-    while f != wanted:
+    while wanted not in (f, ""):
         f, value = workload.draw(rng)
     return f, value
 

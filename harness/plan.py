@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import re
 import shlex
+import sys
+from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass, fields
-from difflib import get_close_matches
+from importlib import import_module
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.clusters.process.wall_clocks import check as check_clocks
-from crosswind.harness.errors import PlanError
-from crosswind.harness.plugin.options import CONCURRENCY, FLAGS, NODES, RATE, TIME_LIMIT_S
-from crosswind.harness.system import LEAST_TIME_S, Subject, subject
-from crosswind.nemesis import NEMESES
-from crosswind.nemesis.schedule import Schedule, ScheduleError, lacking, offers, read
+from crosswind.harness.defaults import CONCURRENCY, NODES, RATE, SEED_VARIABLE, SESSION, TIME_LIMIT_S, flag
+from crosswind.harness.errors import PlanError, known
+from crosswind.harness.protocols import System
+from crosswind.nemesis import AIMABLE, NEMESES
+from crosswind.nemesis.nemesis import Nemesis, Step
+from crosswind.nemesis.own import OwnFault
+from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
-from crosswind.system.orchestrator.mutants import MUTANTS, MutantError, resolve
-from crosswind.system.orchestrator.operations import Operations
+from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
 from crosswind.workloads import WORKLOADS
+
+# The implementations of System as (module, class). Each is imported when a plan names it: only one needs gRPC.
+_IMPLEMENTATIONS = {ORCHESTRATOR: ("crosswind.harness.orchestrator", "Orchestrator")}
+_DESCRIBED = ("crosswind.harness.system", "Subject")
+_SUBJECTS: dict[tuple[str, Path], dict[str, Any]] = {}
 
 SIMULATOR = "simulator"
 # How long a run goes on after the last step of a schedule from a file.
@@ -31,11 +39,13 @@ LAST_S = 0.5
 class Plan:
     """One run's options.
 
-    nemeses:      names, all at work in the one run
+    workload:     one of ours by its name, or a user's own by a word (system/loading.py)
+    nemeses:      likewise, all at work in the one run; "kill:api" is aimed at a role or a node
+    checks:       words of users' own checks
     time_limit_s: how long load and faults last
     rate:         operations a second, of all processes together
     concurrency:  processes at a time
-    nodes:        control-plane nodes: 1, 3 or 5
+    nodes:        how many; of the orchestrator's control plane 1, 3 or 5
     attach:       use the Docker cluster that is already up
     mutant:       a planted bug's name (crosswind.system.orchestrator.mutants), or None for the correct system
     system:       the system under test: a name, or the path of a Python file (system/loading.py)
@@ -57,37 +67,51 @@ class Plan:
     system: str = ORCHESTRATOR
     consistency: str | None = None
     schedule: str | None = None
+    checks: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cluster", full_name(self.cluster))
         if self.schedule is not None:
             self._follow(Path(self.schedule).resolve())  # `latest` is another run as soon as this one begins
-        known("workload", self.workload, WORKLOADS)
-        known("cluster", self.cluster, CLUSTERS)
-        for name in self.nemeses:
-            known("nemesis", name, NEMESES)
-        if not self.nemeses or len(self.nemeses) != len(dict.fromkeys(self.nemeses)):
-            raise PlanError(f"--nemesis={','.join(self.nemeses)}: name one nemesis or several different ones")
-        if "none" in self.nemeses and len(self.nemeses) > 1:
-            raise PlanError(f"--nemesis={','.join(self.nemeses)}: 'none' goes with no other nemesis")
-        if self.mutant is not None:
-            _check_mutant(self.mutant, self.cluster)
-        if self.attach and self.cluster != "docker":
-            raise PlanError(f"--attach --cluster={self.cluster}: only the docker cluster can be attached to")
-        if self.attach and self.mutant is not None:
-            raise PlanError(f"--attach --mutant={self.mutant}: a cluster that is up has no bug planted")
+        if not is_own(self.workload):
+            known("workload", self.workload, WORKLOADS)
+        self._check_nemeses()
         if self.consistency is not None:
-            known("consistency", self.consistency, dict.fromkeys(MODELS))
+            known("consistency", self.consistency, list(MODELS))
             if self.workload != "txn":
                 raise PlanError(
                     f"--consistency={self.consistency} --workload={self.workload}: only txn has this option"
                 )
-        if self.subject is not None:
-            self._check_subject(self.subject)
-        else:
-            self._check_orchestrator()
+        try:
+            for word in self.checks:
+                load(word, CHECK)
+        except LoadError as error:
+            raise PlanError(str(error)) from None
+        roles = self.subject.roles(self)
+        object.__setattr__(self, "nodes", len(roles))
+        for word in self.fault_words:
+            aims = dict.fromkeys([*roles.values(), *roles])
+            if ":" in word and word.partition(":")[2] not in aims:
+                raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
         self._check_numbers()
-        self._check_machine()
+        self.subject.check(self)
+
+    def _check_nemeses(self) -> None:
+        for word in self.nemeses:
+            name, aimed, _ = word.partition(":")
+            if not is_own(word):
+                known("nemesis", name, NEMESES)
+                if aimed and name not in AIMABLE:
+                    raise PlanError(
+                        f"--nemesis={word}: {name} cannot be aimed; these can: {', '.join(AIMABLE)}"
+                    )
+        given = f"--nemesis={','.join(self.nemeses)}"
+        if len(self._own_faults()) < sum(map(is_own, self.nemeses)):
+            raise PlanError(f"{given}: two faults have one name; give each an attribute `name`")
+        if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
+            raise PlanError(f"{given}: name one nemesis or several different ones")
+        if "none" in self.nemeses and len(self.nemeses) > 1:
+            raise PlanError(f"{given}: 'none' goes with no other nemesis")
 
     def _follow(self, schedule: Path) -> None:
         """Take the nemeses from a schedule, and make the run long enough for it."""
@@ -95,105 +119,74 @@ class Plan:
         path = schedule.relative_to(here) if schedule.is_relative_to(here) else schedule
         object.__setattr__(self, "schedule", str(path))
         steps = self.steps
-        object.__setattr__(self, "nemeses", tuple(dict.fromkeys(step.nemesis for step in steps)))
+        object.__setattr__(self, "nemeses", self.nemeses_of(steps))
         object.__setattr__(self, "time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
 
-    def _check_machine(self) -> None:
-        """Raise PlanError, with the remedy, if the cluster or this machine does not permit one of the faults."""
-        if self.attach and self.needs_disks:
-            raise PlanError(
-                f"--attach --nemesis={','.join(self.nemeses)}: a cluster that is up has ordinary disks"
-            )
-        cluster: Any = self.subject.cluster if self.subject else CLUSTERS[self.cluster]
+    def check_faults(self, check_disks: Callable[[], None]) -> None:
+        """Raise PlanError, with the remedy, if this machine does not permit one of the faults."""
         try:
             if self.needs_disks:
-                cluster.check_disks()
-            if self.cluster == "local" and any("clock" in NEMESES[name].needs for name in self.nemeses):
+                check_disks()
+            if self.cluster == "local" and "clock" in self.needs:
                 check_clocks()
         except ClusterError as error:
             raise PlanError(f"--nemesis={','.join(self.nemeses)}: {error}") from None
 
     def _check_numbers(self) -> None:
-        for flag, value, least, most in (
+        for name, value, least, most in (
             ("seed", self.seed, 0, 2**63 - 1),
             ("time-limit", self.time_limit_s, 3, 86_400),
             ("rate", self.rate, 0.1, 100_000),
             ("concurrency", self.concurrency, 1, 1_000),
         ):
             if not least <= value <= most:
-                raise PlanError(f"--{flag}={_text(value)}: expected a number from {least} to {most}")
+                raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
 
-    def _check_subject(self, subject: Subject) -> None:
-        subject.check(self.workload, self.nemeses)
-        for flag, value, only in (
-            ("cluster", self.cluster, "local"),
-            ("mutant", self.mutant, None),
-            ("attach", self.attach, False),
-        ):
-            if value != only:
-                raise PlanError(
-                    f"--{flag}={value} --system={self.system}: only the orchestrator has this option"
-                )
-        if subject.own_nodes:
-            if self.nodes not in (NODES, len(subject.own_nodes)):
-                raise PlanError(
-                    f"--nodes={self.nodes} --system={self.system}: it has {len(subject.own_nodes)} nodes:"
-                    f" {', '.join(subject.own_nodes)}"
-                )
-            object.__setattr__(self, "nodes", len(subject.own_nodes))
-        least_nodes = max(NEMESES[name].min_nodes for name in self.nemeses)
-        if not least_nodes <= self.nodes <= 9:
-            raise PlanError(
-                f"--nodes={self.nodes} --nemesis={','.join(self.nemeses)}: expected from {least_nodes} to 9"
-                " nodes"
-            )
+    def faults(self) -> dict[str, Nemesis]:
+        """Return {name: nemesis} for one run."""
+        ours = [word.partition(":")[0] for word in self.nemeses if not is_own(word)]
+        return {name: self.subject.nemesis(name) for name in ours} | self._own_faults()
 
-    def _check_orchestrator(self) -> None:
-        if missing := sorted(WORKLOADS[self.workload].methods - set(dir(Operations))):
-            able = [name for name, workload in WORKLOADS.items() if workload.methods <= set(dir(Operations))]
-            raise PlanError(
-                f"--workload={self.workload}: the orchestrator has no {', '.join(missing)}; it supports:"
-                f" {', '.join(able)}"
-            )
-        counts = CLUSTERS[self.cluster].node_counts
-        if self.nodes not in counts:
-            raise PlanError(
-                f"--nodes={self.nodes} --cluster={self.cluster}: its control plane has "
-                f"{' or '.join(map(str, counts))} nodes"
-            )
-        _check_workload(self.workload, self.cluster)
-        for name in self.nemeses:
-            least_nodes = NEMESES[name].min_nodes
-            if self.nodes < least_nodes:
-                raise PlanError(
-                    f"--nemesis={name} --nodes={self.nodes}: {name} needs at least {least_nodes} nodes"
-                )
-            _check_cluster(name, self.cluster)
+    def _own_faults(self) -> dict[str, Nemesis]:
+        return {fault.name: fault for fault, _ in map(_own_fault, filter(is_own, self.nemeses))}
+
+    @property
+    def fault_words(self) -> list[str]:
+        """Return the nemeses as schedules and histories name them: a name, and an aim if there is one."""
+        return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
+
+    def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
+        """Return the nemeses of a plan like this one that has only these steps."""
+        own = {_own_fault(word)[0].name: word for word in self.nemeses if is_own(word)}
+        used = {step.nemesis if step.nemesis in own else step.word: None for step in steps}
+        return tuple(own.get(name, name) for name in used) or ("none",)
 
     @property
     def steps(self) -> Schedule:
         """Read the schedule's file; () without one. Raises PlanError."""
         try:
-            return () if self.schedule is None else read(Path(self.schedule))
+            return () if self.schedule is None else read(Path(self.schedule), self._own_faults())
         except ScheduleError as error:
             raise PlanError(f"--schedule: {error}") from None
 
     @property
-    def subject(self) -> Subject | None:
-        """The system under test; None: the orchestrator, which has clusters of its own."""
-        return None if self.system == ORCHESTRATOR else subject(self.system)
+    def subject(self) -> System[Any]:
+        """Return the system under test."""
+        return subject(self.system)
 
     @property
     def pace(self) -> float:
-        """How many times as long as usual faults and deadlines are, since the system takes longer to fail
-        over."""
-        return 1.0 if self.subject is None else self.subject.pace
+        return self.subject.pace
 
     @property
     def id(self) -> str:
         """Such as append-partition-local-s7; options other than the usual ones follow."""
-        where = self.cluster if self.subject is None else self.subject.name
-        parts = [self.workload, "+".join(self.nemeses), where, f"s{self.seed}"]
+        parts = [
+            name_of(self.workload),
+            "+".join(self.fault_words),
+            self.subject.where(self),
+            f"s{self.seed}",
+        ]
         if self.nodes != NODES:
             parts.append(f"n{self.nodes}")
         if self.mutant is not None:
@@ -204,51 +197,61 @@ class Plan:
     def length_s(self) -> float:
         """How long load and faults last: as long as asked for, or as the nemeses need; by default long
         enough for three faults in a user's system."""
-        needed = [NEMESES[name].min_time_s for name in self.nemeses]
-        if self.time_limit_s == TIME_LIMIT_S and self.subject is not None and self.nemeses != ("none",):
-            needed.append(LEAST_TIME_S)
+        needed = [nemesis.min_time_s for nemesis in self.faults().values()]
+        if self.time_limit_s == TIME_LIMIT_S and self.nemeses != ("none",):
+            needed.append(self.subject.least_time_s)
         return max(self.time_limit_s, self.pace * max(needed))
+
+    @property
+    def needs(self) -> frozenset[str]:
+        """Return the capabilities that its workload and its faults need of a cluster."""
+        of_workload = frozenset() if is_own(self.workload) else WORKLOADS[self.workload].needs
+        return of_workload.union(*(nemesis.needs for nemesis in self.faults().values()))
 
     @property
     def needs_store(self) -> bool:
         """Whether the cluster must run an object store."""
-        needs = [WORKLOADS[self.workload].needs, *(NEMESES[name].needs for name in self.nemeses)]
-        return any("minio" in needed for needed in needs)
+        return "minio" in self.needs
 
     @property
     def needs_disks(self) -> bool:
         """Return whether the nodes' files must be on disks that can lose power and fail."""
-        return self.cluster != "simulator" and any(
-            NEMESES[name].needs & {"power", "disk", "disk-files"} for name in self.nemeses
-        )
+        return self.cluster != SIMULATOR and bool(self.needs & {"power", "disk", "disk-files"})
+
+    @property
+    def loadable(self) -> bool:
+        """Return whether its words alone give this plan again. Otherwise only the test that made it can."""
+        words = (self.system, self.workload, *self.nemeses, *self.checks)
+        return all(word.loadable for word in words if isinstance(word, Reference))
 
     @property
     def command(self) -> str:
         """The command that repeats this run."""
-        words = ["pytest", f"{_flag('workload')}={self.workload}"]
-        if self.schedule is None:
-            words.append(f"{_flag('nemesis')}={','.join(self.nemeses)}")
+        if not self.loadable:
+            if "test" in SESSION:
+                return shlex.join(["pytest", SESSION["test"], f"{flag('seed')}={self.seed}"])
+            return f"{SEED_VARIABLE}={self.seed} {shlex.join(sys.orig_argv)}"
+        words = ["pytest", f"{flag('workload')}={self.workload}"]
+        if named := [word for word in self.nemeses if self.schedule is None or is_own(word)]:
+            words.append(f"{flag('nemesis')}={','.join(named)}")
         for field in fields(self)[2:]:
             value = getattr(self, field.name)
             if field.name == "attach":
-                words += [_flag("attach")] * value
+                words += [flag("attach")] * value
             elif field.name == "seed" or value != field.default:
-                name = {"time_limit_s": "time-limit"}.get(field.name, field.name)
-                words.append(f"{_flag(name)}={_text(value)}")
+                name = {"time_limit_s": "time-limit", "checks": "check"}.get(field.name, field.name)
+                words.append(f"{flag(name)}={_text(value)}")
         return shlex.join(words)
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self) | {"nemeses": list(self.nemeses)}
+        return asdict(self) | {"nemeses": [*map(str, self.nemeses)], "checks": [*map(str, self.checks)]}
 
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
         """Raises PlanError, or TypeError for a plan of another version."""
-        return cls(**{**plan, "nemeses": tuple(plan.get("nemeses", ()))})
-
-
-def _flag(name: str) -> str:
-    """The flag of an option, as this project spells it."""
-    return FLAGS.get(name, f"--{name}")
+        return cls(
+            **{**plan, "nemeses": tuple(plan.get("nemeses", ())), "checks": tuple(plan.get("checks", ()))}
+        )
 
 
 def full_name(cluster: str) -> str:
@@ -256,51 +259,30 @@ def full_name(cluster: str) -> str:
     return SIMULATOR if cluster == "sim" else cluster
 
 
-def _check_workload(workload: str, cluster: str) -> None:
-    """Raises PlanError unless the cluster has the services that the workload needs."""
-    if missing := sorted(WORKLOADS[workload].needs - CLUSTERS[cluster].capabilities):
-        raise PlanError(
-            f"--workload={workload} --cluster={cluster}: {workload} needs a cluster that {offers(missing)};"
-            f" {cluster} does not"
-        )
+def subject(word: str) -> System[Any]:
+    """Return the system that a value of --system names. Raises PlanError."""
+    kept = vars(word) if isinstance(word, Reference) else _SUBJECTS.setdefault((word, Path.cwd()), {})
+    if "subject" not in kept:
+        module, name = _IMPLEMENTATIONS.get(word, _DESCRIBED)
+        kept["subject"] = getattr(import_module(module), name)(word)
+    return cast("System[Any]", kept["subject"])
 
 
-def _check_mutant(mutant: str, cluster: str) -> None:
-    """Raises PlanError unless there is such a bug and the cluster's nodes can have it."""
+def _own_fault(word: str) -> tuple[OwnFault, str]:
+    """Return a user's fault, and its word in a schedule. Raises PlanError."""
     try:
-        planted = resolve(mutant)
-    except MutantError as error:
-        raise PlanError(f"--mutant={mutant}: {error}") from None
-    if planted is None:
-        known("mutant", mutant, MUTANTS)
-    elif planted.only_simulated and cluster != SIMULATOR:
+        own = instance(load(word, FAULT))
+        fault = OwnFault(str(getattr(own, "name", name_of(word))), own)
+    except (LoadError, TypeError) as error:
+        raise PlanError(str(error)) from None
+    if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
         raise PlanError(
-            f"--mutant={mutant} --cluster={cluster}: only simulated nodes can have this bug;"
-            " add --cluster=simulator"
+            f"--nemesis={word}: its name {fault.name!r} is taken or not a word; give it another `name`"
         )
-
-
-def _check_cluster(nemesis: str, cluster: str) -> None:
-    """Raises PlanError unless the cluster can do what the nemesis needs."""
-    able = CLUSTERS[cluster].capabilities
-    missing = lacking(NEMESES[nemesis], able)
-    if missing:
-        others = [
-            name for name, other in CLUSTERS.items() if not lacking(NEMESES[nemesis], other.capabilities)
-        ]
-        raise PlanError(
-            f"--nemesis={nemesis} --cluster={cluster}: {nemesis} needs a cluster that {offers(missing)};"
-            f" {cluster} {offers(sorted(able))}; clusters that support it: {', '.join(others) or 'none'}"
-        )
+    return fault, ":".join(filter(None, (fault.name, getattr(own, "aim", ""))))
 
 
 def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return ",".join(value)
     return f"{value:g}" if isinstance(value, float) else str(value)
-
-
-def known(what: str, name: str, registry: dict[str, Any]) -> None:
-    """Raises PlanError unless the registry has the name."""
-    if name not in registry:
-        close = get_close_matches(name, registry, n=1)
-        hint = f"; did you mean {close[0]}?" if close else ""
-        raise PlanError(f"--{what}={name}: no such {what}; there are: {', '.join(registry)}{hint}")

@@ -29,16 +29,22 @@ UNREACHABLE: Manner = ("fail", "no", "connection")
 class RollCall:
     """The calls of one run.
 
-    nodes:      those that clients talk to
+    served:     the nodes that clients talk to; the others must only be ready
     catch_up_s: how long a node may take to serve again, and late elements to arrive
     unready:    returns why a node is not ready, or ""
     """
 
     def __init__(
-        self, load: Load, nodes: Sequence[str], catch_up_s: float, unready: Callable[[str], Awaitable[str]]
+        self,
+        load: Load,
+        nodes: Sequence[str],
+        served: Sequence[str],
+        catch_up_s: float,
+        unready: Callable[[str], Awaitable[str]],
     ) -> None:
         self._load, self._workload = load, load.workload
         self._nodes, self._catch_up_s, self._unready = nodes, catch_up_s, unready
+        self._served = served
         self._before: dict[str, dict[str, Manner]] = {}  # {probe: {node: manner}}
         self._stuck: dict[str, dict[str, Any]] = {}
         self._refusing: set[str] = set()  # nodes that refuse reads as followers
@@ -67,7 +73,7 @@ class RollCall:
         answers = await self._read_all(self._load.caller(), reads, late_s)
 
         async def read_at(node: str) -> None:
-            if node not in absent and len(self._nodes) > 1:
+            if node in self._served and node not in absent and len(self._served) > 1:
                 answers.extend(await self._read_all(self._caller(node), reads, late_s))
 
         await self._each(read_at)
@@ -76,7 +82,7 @@ class RollCall:
 
     async def _learn(self, node: str) -> None:
         async with self._caller(node) as caller:
-            for name, draw in self._load.probes().items():
+            for name, draw in self._probes(node).items():
                 for tries in range(FIRST_TRIES):
                     await asyncio.sleep(PAUSE_S * bool(tries))
                     manner = self._manner(await caller.ask(*draw()))
@@ -87,7 +93,7 @@ class RollCall:
     async def _expect(self, node: str) -> None:
         deadline_s = now_s() + self._catch_up_s
         async with self._caller(node) as caller:
-            for name, draw in self._load.probes().items():
+            for name, draw in self._probes(node).items():
                 healthy = self._healthy(name, node)
                 while (manner := self._manner(answer := await caller.ask(*draw()))) not in healthy:
                     if now_s() >= deadline_s:
@@ -107,9 +113,12 @@ class RollCall:
                 return
             await asyncio.sleep(PAUSE_S)
 
+    def _probes(self, node: str) -> dict[str, Callable[[], tuple[str, Value]]]:
+        return self._load.probes() if node in self._served else {}
+
     def _healthy(self, probe: str, node: str) -> set[Manner]:
         """Return how the node may answer. Silence is a follower's way only where a single node serves."""
-        before = self._before.get(probe, {})
+        before = self._before.get(probe) or self._before["write"]
         one_serves = list(before.values()).count(SERVED) <= 1
         return {
             SERVED,

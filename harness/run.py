@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import os
 import signal
 import time
@@ -14,14 +13,11 @@ from typing import Any
 from crosswind.checkers.history import History
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine.clock import VirtualClock
-from crosswind.clusters.machine.scratch import leave, temporary
-from crosswind.clusters.orchestrator.registry import CLUSTERS
-from crosswind.harness import simulation
+from crosswind.clusters.machine.scratch import leave
 from crosswind.harness.commands import pasteable
 from crosswind.harness.judge import judge
+from crosswind.harness.own_checks import OwnChecks, own_checks, with_own_verdicts
 from crosswind.harness.plan import Plan
-from crosswind.harness.system import Subject
 from crosswind.harness.trial import Progress, Trial
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import FILE, to_json, write
@@ -47,9 +43,10 @@ class Result:
     leader_changes: int
     duration_s: float
     crash: str | None = None
+    schedule: tuple[Step, ...] = ()
 
 
-def again(plan: Plan, runs: Path, schedule: Sequence[Step], tuning: simulation.Tuning | None) -> Result:
+def again(plan: Plan, runs: Path, schedule: Sequence[Step], tuning: object) -> Result:
     """Runs a plan under this schedule, tuned like this in the simulator."""
     return _once(plan, runs, lambda progress: None, schedule, tuning)
 
@@ -77,7 +74,7 @@ def _once(
     runs: Path,
     show: Callable[[Progress], None],
     schedule: Sequence[Step] | None = None,
-    tuning: simulation.Tuning | None = None,
+    tuning: object = None,
 ) -> Result:
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
@@ -90,17 +87,19 @@ def _once(
         crash = error
         signal.signal(signal.SIGINT, leave)  # whoever presses Ctrl-C again does not want to wait
     except BaseException as error:  # pytest-timeout raises no Exception
-        crash = error
+        crash = _first(error)
     run.save(crash)
-    verdicts, counts = _judge(directory, _describe(crash))
+    verdicts, counts = _judge(
+        directory, _describe(crash), own_checks(getattr(run.trial.workload, "own", None), plan.checks)
+    )
     directory.mark_latest()
     write_index(runs)
     if crash is not None and not isinstance(crash, Exception):
         raise crash
     if isinstance(crash, ClusterError) and any((directory.path / "nodes").glob("*/*.log")):
         crash.add_note(f"the nodes' whole logs: {os.path.relpath(directory.path / 'nodes')}")
-    if crash is not None and plan.subject is not None:
-        raise _from_user_code(crash, plan.subject) from None
+    if crash is not None and (mistake := plan.subject.mistake(crash)) is not None:
+        raise mistake from None
     return Result(
         plan,
         directory.path,
@@ -110,15 +109,18 @@ def _once(
         counts["leader_changes"],
         (time.monotonic_ns() - began_ns) / 1e9,
         _describe(crash),
+        tuple(run.trial.schedule),
     )
 
 
-def _judge(directory: RunDirectory, crash: str | None) -> tuple[list[Verdict], dict[str, int]]:
+def _judge(
+    directory: RunDirectory, crash: str | None, checks: OwnChecks
+) -> tuple[list[Verdict], dict[str, int]]:
     """Judges what was saved, and reports it. Also returns the run's figures. Evidence that cannot be read is
     never green."""
     try:
         saved = load(directory.path)
-        verdicts = judge(saved, crash)
+        verdicts = judge(with_own_verdicts(saved, checks), crash)
     except RecordError as error:
         verdicts = [Verdict("run", Validity.UNKNOWN, f"the evidence cannot be read: {error}")]
         directory.write_results(verdicts)
@@ -128,46 +130,19 @@ def _judge(directory: RunDirectory, crash: str | None) -> tuple[list[Verdict], d
     return verdicts, figures(saved.history)
 
 
-def _from_user_code(crash: BaseException, subject: Subject) -> BaseException:
-    """Return what ended a run, with a traceback that begins where the system is described; with none if the
-    exception did not pass through there."""
+def _first(crash: BaseException) -> BaseException:
     while isinstance(crash, BaseExceptionGroup):
         crash = crash.exceptions[0]
-    classes = (*subject.system.__mro__, *subject.system.Client.__mro__)
-    files = [inspect.getfile(of) for of in classes if of is not object]
-    frame = crash.__traceback__
-    while frame is not None and frame.tb_frame.f_code.co_filename not in files:
-        frame = frame.tb_next
-    return crash.with_traceback(frame)
+    return crash
 
 
 def _describe(crash: BaseException | None) -> str | None:
-    while isinstance(crash, BaseExceptionGroup):
-        crash = crash.exceptions[0]
     return None if crash is None else f"{type(crash).__name__}: {crash}".removesuffix(": ")
 
 
 def cluster_of(plan: Plan, scratch: Path) -> Any:
     """Make the plan's cluster, which is not simulated. scratch: an empty directory for it alone"""
-    if plan.subject is not None:
-        subject = plan.subject
-        disks: dict[str, Any] = {"disks": True} if plan.needs_disks else {}
-        return subject.cluster(
-            subject.system,
-            plan.seed,
-            subject.names(plan.nodes),
-            data_dir=scratch,
-            **disks,
-        )
-    more: dict[str, Any] = {"attach": True} if plan.attach else {"disks": True} if plan.needs_disks else {}
-    return CLUSTERS[plan.cluster](
-        plan.seed,
-        nodes=plan.nodes,
-        data_dir=scratch,
-        mutant=plan.mutant,
-        store=plan.needs_store,
-        **more,
-    )
+    return plan.subject.cluster(plan, scratch)
 
 
 class _Run:
@@ -179,10 +154,10 @@ class _Run:
         directory: RunDirectory,
         show: Callable[[Progress], None],
         schedule: Sequence[Step] | None,
-        tuning: simulation.Tuning | None,
+        tuning: object,
     ) -> None:
         self.directory = directory
-        self._clock = CLUSTERS[plan.cluster].clock()
+        self._clock = plan.subject.clock(plan)
         self.trial = Trial(plan, self._clock, self._tick, schedule)
         self._show = show
         self._written = 0  # operations in the history's file
@@ -196,30 +171,14 @@ class _Run:
         self._show(progress)
         if not self._clock.virtual:
             ops = self.trial.recorder.ops
+            if not self._written:
+                self.directory.write_run(self._meta("running"))  # now with the schedule
             self.directory.append_history(ops[self._written :])
             self._written = len(ops)
 
     def execute(self) -> None:
         """Raises what ended the trial before its time."""
-        if isinstance(self._clock, VirtualClock):
-            self._simulated(self._clock)
-            return
-        with temporary() as scratch:
-            self._clock.run(self._on_this_host(Path(scratch)))
-
-    def _simulated(self, clock: VirtualClock) -> None:
-        tuning = self._tuning or simulation.tuning(self.trial.plan)
-        cluster = simulation.cluster_of(self.trial.plan, clock, tuning, keeps_events=True)
-        try:
-            simulation.run_in_simulator(self.trial, cluster, self.directory.path / "nodes")
-        finally:
-            self.trial.facts |= simulation.facts(cluster, tuning)
-
-    async def _on_this_host(self, scratch: Path) -> None:
-        cluster = cluster_of(self.trial.plan, scratch)
-        self.trial.prepare(cluster)
-        self.directory.write_run(self._meta("running"))
-        await self.trial.run(cluster, self.directory.path / "nodes")
+        self.trial.plan.subject.execute(self.trial, self.directory.path / "nodes", self._tuning)
 
     def save(self, crash: BaseException | None) -> None:
         """Writes everything but the verdicts."""
@@ -249,6 +208,7 @@ class _Run:
             "id": trial.plan.id,
             "seed": trial.plan.seed,
             "command": pasteable(trial.plan.command),
+            "loadable": trial.plan.loadable,
             "schedule": to_json(trial.schedule),
             "clock": VIRTUAL if self._clock.virtual else "CLOCK_MONOTONIC",
             "time_zero": self._time_zero,

@@ -17,7 +17,6 @@ from crosswind.clusters.orchestrator.simulation.knobs import Knobs, drawn
 from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.trial import Trial
-from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, draw
 from crosswind.system.orchestrator.mutants import planted
@@ -71,7 +70,7 @@ def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool =
 
 
 def _strikes_workers(plan: Plan) -> bool:
-    return any(NEMESES[name].on == "workers" for name in plan.nemeses)
+    return any(nemesis.on == "workers" for nemesis in plan.faults().values())
 
 
 def cluster_of(plan: Plan, clock: VirtualClock, tuned: Tuning, *, keeps_events: bool) -> SimCluster:

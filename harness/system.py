@@ -1,73 +1,85 @@
-"""What a plan may ask of the system that it tests: its cluster, workloads, nemeses and pace."""
+"""A system that a class describes (system/interface.py) as a system under test (harness/protocols.py)."""
 
 from __future__ import annotations
 
+import contextlib
+import copy
+import itertools
 import shutil
-import traceback
-from functools import cached_property, lru_cache
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.compose import ComposeCluster
+from crosswind.clusters.user.layout import MOST_OF_A_ROLE, Layout, parts_of
 from crosswind.clusters.user.local import SystemCluster
 from crosswind.clusters.user.options import Options
 from crosswind.clusters.user.running import RunningCluster
-from crosswind.harness.errors import PlanError
+from crosswind.harness.clock import Clock
+from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS, NODES
+from crosswind.harness.errors import PlanError, RehearsalError, known
+from crosswind.harness.load import Load
+from crosswind.harness.plan import Plan
+from crosswind.harness.protocols import Client, Slot, System
+from crosswind.harness.roll_call import RollCall
+from crosswind.harness.trial import Trial
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import Facts, Nemesis, Step
 from crosswind.nemesis.schedule import lacking
-from crosswind.system.loading import LoadError, load
+from crosswind.nemesis.targets import aimed_at
+from crosswind.system import SYSTEMS
+from crosswind.system.loading import WORKLOAD, LoadError, fresh, is_own, load, name_of
 from crosswind.workloads import WORKLOADS
+from crosswind.workloads.answers import ShapeError, expect_returns
+from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.workload import Workload
 
-# {attribute of a system's class: the cluster that it runs in}
-CLUSTERS: dict[str, type[Any]] = {
-    "start": SystemCluster,
-    "compose": ComposeCluster,
-    "nodes": RunningCluster,
-}
+Backend = type[SystemCluster] | type[ComposeCluster] | type[RunningCluster]
+# {attribute of a system's class: the cluster that it runs in}; a class with only `roles` has the first
+CLUSTERS: dict[str, Backend] = {"start": SystemCluster, "compose": ComposeCluster, "nodes": RunningCluster}
 # Fault lengths are made for a system that has a new leader within this time (nemesis/bursts.py).
 USUAL_FAILOVER_S = 0.6
-# How long a run must be, in a system with the usual failover, so that three faults have room.
-LEAST_TIME_S = 8.0
+REHEARSAL_DEADLINE_S = 15.0
+# Faults that need several nodes only where a checker demands that the others go on.
+ALSO_ALONE = ("stop", "disk", "bit-rot", "clock")
+# {a target: the same for nodes without leaders}
+UNLED = {"leader": "one", "follower": "one", "isolate-leader": "isolate-random", "jump-leader": "jump-one"}
 
 
-class Subject:
-    """A system that is described by a class (system/interface.py). Raises PlanError if the class lacks
-    something.
+class Subject(System[Described]):
+    """A described system. Raises PlanError if its class lacks something.
 
-    word: the value of --system
+    word: the value of --system. system: the class, or an object of it
     """
+
+    least_time_s = 8.0  # room for three faults
+    step_s = 0.1
 
     def __init__(self, word: str) -> None:
         self.word = word
-        self.system = _load(word)
         file, _, name = word.partition(":")
         self.name = "-".join(filter(None, (Path(file).stem, name)))
-        try:
+        self._layouts: dict[int, Layout] = {}
+        with self._refusing():
+            self.system = load(word)
             self.options = Options.of(self.system)
-        except ClusterError as error:
-            raise PlanError(f"--system={word}: {error}") from None
-        self.failover_s = self.options.failover_s
+        if self.options.consistency is not None:
+            known("consistency", self.options.consistency, list(MODELS))
+        self.backend = backend_of(self.system)
 
     @property
     def pace(self) -> float:
-        """How many times as long as usual faults, the gaps between them and deadlines are."""
-        return 1.0 if self.failover_s is None else max(1.0, self.failover_s / USUAL_FAILOVER_S)
-
-    @property
-    def cluster(self) -> type[Any]:
-        """Return the kind of cluster, which the class decides by having `start`, `compose` or only `nodes`."""
-        return next(cluster for way, cluster in CLUSTERS.items() if hasattr(self.system, way))
-
-    @property
-    def own_nodes(self) -> tuple[str, ...]:
-        """The nodes' names, if the class gives them; () if there can be any number of nodes."""
-        return tuple(getattr(self.system, "nodes", ()))
-
-    def names(self, count: int) -> tuple[str, ...]:
-        return self.own_nodes or tuple(f"node-{number}" for number in range(1, count + 1))
+        return max(1.0, (self.options.failover_s or 0) / USUAL_FAILOVER_S)
 
     @cached_property
     def methods(self) -> frozenset[str]:
@@ -75,67 +87,236 @@ class Subject:
 
     @cached_property
     def workloads(self) -> list[str]:
-        """The workloads that its client can carry out."""
-        return [
-            name
-            for name, workload in WORKLOADS.items()
-            if self.methods >= workload.methods and not workload.needs
-        ]
+        """Return those of our workloads that its client can carry out."""
+        return [name for name, kind in WORKLOADS.items() if self.methods >= kind.methods and not kind.needs]
 
     @cached_property
     def nemeses(self) -> list[str]:
-        """The faults that can be injected."""
-        return supported(self.cluster, self.system)
+        """Return those of our faults that can be injected."""
+        return supported(self.backend, self.system)
 
-    def workload(self, name: str, keys: int | None) -> Workload:
-        kind = WORKLOADS[name]
-        return kind(keys, without=kind.optional - self.methods)
-
-    def check(self, workload: str, nemeses: tuple[str, ...]) -> None:
-        """Raises PlanError for a workload or a nemesis that the system does not support, and for a program
-        or a Python package of its `requires` that is not there."""
-        try:
-            self.cluster.check(self.system)
-        except ClusterError as error:
-            raise PlanError(f"--system={self.word}: {error}") from None
-        missing = {name: how for name, how in getattr(self.system, "requires", {}).items() if lacks(name)}
-        if missing:
-            raise PlanError(
-                f"--system={self.word}: not installed: {', '.join(missing)}; to install:"
-                f" {' && '.join(dict.fromkeys(missing.values()))}"
-            )
-        if workload not in self.workloads:
-            raise PlanError(self._unsupported_workload(workload))
-        for nemesis in nemeses:
-            if nemesis not in self.nemeses:
-                raise PlanError(
-                    f"--nemesis={nemesis} --system={self.word}: not supported; supported:"
-                    f" {', '.join(self.nemeses)}"
+    def layout(self, nodes: int) -> Layout:
+        """Return its nodes: so many, unless the class names them."""
+        if nodes not in self._layouts:
+            names = [f"node-{number}" for number in range(1, max(1, min(nodes, MOST_OF_A_ROLE)) + 1)]
+            with self._refusing():
+                self._layouts[nodes] = self.backend.layout_of(
+                    self.system, tuple(getattr(self.system, "nodes", names))
                 )
+        return self._layouts[nodes]
 
-    def _unsupported_workload(self, workload: str) -> str:
-        missing = sorted(WORKLOADS[workload].methods - self.methods)
-        if WORKLOADS[workload].needs or not missing:
-            why = "it tests only the orchestrator"
-        else:
-            why = f"Client has no method {' and no method '.join(missing)}"
-        supported = ", ".join(self.workloads) or "none; see `crosswind new` for an example"
-        return (
-            f"--workload={workload} --system={self.word}: not supported, since {why}; supported: {supported}"
+    def where(self, plan: Plan) -> str:
+        return self.name
+
+    def supports(self, plan: Plan) -> str:
+        return f"{self.name} supports {', '.join(self.nemeses)}"
+
+    def usual_runs(
+        self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
+    ) -> list[tuple[str, tuple[str, ...]]]:
+        count = len(self.layout(nodes).roles)
+        usual = [
+            (name,) for name in DEFAULT_NEMESES if name in self.nemeses and NEMESES[name].min_nodes <= count
+        ]
+        workloads = (
+            workloads or [name for name in self.workloads if name in DEFAULT_WORKLOADS] or self.workloads
+        )
+        if not workloads:
+            raise PlanError(
+                f"--system={self.word}: Client has the methods of none of our workloads; name your own with"
+                " --workload=FILE.py:Name"
+            )
+        return list(itertools.product(workloads, nemeses or usual or [DEFAULT_NEMESES[:1]]))
+
+    def roles(self, plan: Plan) -> Mapping[str, str]:
+        with self._refusing():
+            self.backend.check(self.system)
+        roles = self.layout(plan.nodes).roles
+        least = max(nemesis.min_nodes for nemesis in plan.faults().values())
+        if hasattr(self.system, "nodes") or parts_of(self.system):
+            has = f"it has {len(roles)} node{'s' * (len(roles) > 1)}: {', '.join(roles)}"
+            if plan.nodes not in (NODES, len(roles)):
+                raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}")
+            if len(roles) < least:
+                raise PlanError(f"--nemesis={','.join(plan.nemeses)} needs {least} nodes or more, but {has}")
+        elif not least <= plan.nodes <= MOST_OF_A_ROLE:
+            raise PlanError(
+                f"--nodes={plan.nodes} --nemesis={','.join(plan.nemeses)}: expected from {least} to"
+                f" {MOST_OF_A_ROLE} nodes"
+            )
+        return roles
+
+    def check(self, plan: Plan) -> None:
+        with self._refusing():
+            check_installed(self.system)
+            self._check_workload(plan)
+        for name in plan.faults():
+            if name in NEMESES and name not in self.nemeses:
+                raise PlanError(
+                    f"--nemesis={name} --system={self.word}: not supported; supported: {', '.join(self.nemeses)}"
+                )
+        for flag, only in (("cluster", "local"), ("mutant", None), ("attach", False)):
+            if (value := getattr(plan, flag)) != only:
+                raise PlanError(
+                    f"--{flag}={value} --system={self.word}: only the orchestrator has this option"
+                )
+        plan.check_faults(getattr(self.backend, "check_disks", lambda: None))
+
+    def check_machine(self, plan: Plan) -> None:
+        with self._refusing():
+            host.check_limits()
+
+    def _check_workload(self, plan: Plan) -> None:
+        word = plan.workload
+        if is_own(word):
+            own = load(word, WORKLOAD)
+            if not (hasattr(own, "check") or hasattr(own, "model") or plan.checks):
+                raise PlanError(
+                    f"--workload={word}: nothing would judge it; give it a method `check`, or a `model`"
+                )
+        elif word not in self.workloads:
+            missing = " and no method ".join(sorted(WORKLOADS[word].methods - self.methods))
+            why = (
+                "it tests only the orchestrator"
+                if WORKLOADS[word].needs
+                else f"Client has no method {missing}"
+            )
+            able = ", ".join(self.workloads) or "none; see `crosswind new` for an example"
+            raise PlanError(
+                f"--workload={word} --system={self.word}: not supported, since {why}; supported: {able}"
+            )
+
+    def workload(self, word: str, keys: int | None) -> Workload:
+        if is_own(word):
+            return OwnWorkload(name_of(word), fresh(word, WORKLOAD), self.methods)
+        return WORKLOADS[word](keys, without=WORKLOADS[word].optional - self.methods)
+
+    def nemesis(self, name: str) -> Nemesis:
+        if name not in ALSO_ALONE:
+            return NEMESES[name]
+        alone = copy.copy(NEMESES[name])
+        vars(alone)["min_nodes"] = 1
+        return alone
+
+    def adapt(self, step: Step, cluster: Described) -> Step:
+        if any(map(cluster.can_lead, aimed_at(cluster, step.aim))):
+            return step
+        options = {**step.options, **({"of": "one"} if "of" in step.options else {})}
+        return replace(step, target=UNLED.get(step.target, step.target), options=options)
+
+    def clock(self, plan: Plan) -> Clock:
+        return HostClock()
+
+    def cluster(self, plan: Plan, scratch: Path, **how: Any) -> Described:
+        how |= {"disks": True} if plan.needs_disks else {}
+        return self.backend(
+            self.system, plan.seed, tuple(self.layout(plan.nodes).roles), data_dir=scratch, **how
         )
 
+    def facts(self, cluster: Described) -> Facts:
+        return {
+            "system": str(self.word),
+            "roles": dict(cluster.roles),
+            "equal_nodes": cluster.layout.equal,
+            "failover_s": self.options.failover_s,
+            "has_leaders": cluster.has_leader,
+            "delivery": cluster.options.delivery,
+            "consistency": cluster.options.consistency,
+        }
 
-def supported(cluster: type[Any], system: type[Any] | None = None) -> list[str]:
-    """Return the nemeses that a kind of cluster supports. system: a user's class; None: the orchestrator"""
-    if system is None:
-        return [name for name, nemesis in NEMESES.items() if not lacking(nemesis, cluster.capabilities)]
+    def clients(self, cluster: Described) -> _Clients:
+        return _Clients(cluster)
+
+    def phases(self, trial: Trial, cluster: Described, load: Load) -> _Phases:
+        expect_returns(self.system.Client, load.workload.answers)
+        return _Phases(trial, cluster, load)
+
+    def execute(self, trial: Trial, logs: Path, tuning: Any) -> None:
+        trial.run_on_this_host(logs)
+
+    def mistake(self, crash: BaseException) -> BaseException:
+        """Return the error with a traceback that begins in the user's code. One-line errors have none."""
+        frame = crash.__traceback__
+        while frame is not None and not _is_users(frame.tb_frame.f_globals):
+            frame = frame.tb_next
+        is_told = isinstance(crash, (ClusterError, RehearsalError, ShapeError))
+        return crash.with_traceback(frame) if frame or is_told else crash
+
+    @contextlib.contextmanager
+    def _refusing(self) -> Iterator[None]:
+        try:
+            yield
+        except LoadError as error:
+            raise PlanError(str(error)) from error.__cause__
+        except ClusterError as error:
+            raise PlanError(f"--system={self.word}: {error}") from None
+
+
+class _Clients:
+    has_sessions = False
+
+    def __init__(self, cluster: Described) -> None:
+        self._cluster = cluster
+
+    def sites(self, role: str) -> dict[str, str | None]:
+        return {node: node for node in self._cluster.layout.served}
+
+    def make(self, slot: Slot, process: int) -> Client:
+        return self._cluster.client(slot.site, client_id=f"p{process}", pinned=slot.pinned)
+
+
+class _Phases:
+    def __init__(self, trial: Trial, cluster: Described, load: Load) -> None:
+        self._trial, self._cluster, self._load = trial, cluster, load
+        self._roll_call = RollCall(
+            load, cluster.nodes, cluster.layout.served, cluster.options.catch_up_s, cluster.unready
+        )
+
+    async def begin(self) -> None:
+        await self._load.rehearse(REHEARSAL_DEADLINE_S * self._trial.plan.pace)
+        await self._roll_call.before()
+
+    async def after_step(self) -> None:
+        await self._cluster.recover(lambda: in_force(self._cluster).silenced)
+
+    async def end(self, *, recovered: bool) -> None:
+        facts = self._trial.facts
+        facts |= await self._cluster.traffic()
+        if recovered:
+            self._trial.enter("recovered")
+            await self._roll_call.after()
+            facts["unsettled"] = await self._cluster.unsettled()
+            self._trial.enter("final")
+            facts["final_reads"] = await self._roll_call.final_reads()
+            facts["roll_call"] = self._roll_call.facts
+
+
+def backend_of(system: Any) -> Backend:
+    """Return the kind of cluster that a system's class asks for."""
+    return next((backend for way, backend in CLUSTERS.items() if hasattr(system, way)), SystemCluster)
+
+
+def supported(backend: Backend, system: Any) -> list[str]:
+    """Return the nemeses that a kind of cluster supports for a system."""
     return [
         name
         for name, nemesis in NEMESES.items()
         if nemesis.on == "nodes"
-        and not lacking(nemesis, cluster.offers(system))
-        and name not in cluster.unfit
+        and not lacking(nemesis, backend.offers(system))
+        and name not in backend.unfit
     ]
+
+
+def check_installed(system: Any) -> None:
+    """Raise ClusterError, with the remedy, if something is missing that the system or one of its roles requires."""
+    parts = (system, *parts_of(system).values())
+    missing = {
+        name: how for part in parts for name, how in getattr(part, "requires", {}).items() if lacks(name)
+    }
+    if missing:
+        raise ClusterError(
+            f"not installed: {', '.join(missing)}; to install: {' && '.join(dict.fromkeys(missing.values()))}"
+        )
 
 
 def lacks(name: str) -> bool:
@@ -143,24 +324,12 @@ def lacks(name: str) -> bool:
     return not Path(name).exists() if "/" in name else shutil.which(name) is None and find_spec(name) is None
 
 
-def _load(word: str) -> type[Any]:
-    """The class, or PlanError, also for a file that cannot be executed."""
-    try:
-        system = load(word)
-    except LoadError as error:
-        raise PlanError(str(error)) from None
-    except Exception as error:
-        at = traceback.extract_tb(error.__traceback__)[-1]
-        where = f"{Path(at.filename).name}:{at.lineno}"
-        raise PlanError(f"--system={word}: {type(error).__name__}: {error} ({where})") from error
-    ports, nodes = getattr(system, "ports", None), getattr(system, "nodes", None)
-    if isinstance(nodes, dict) and nodes and all(isinstance(at, dict) for at in nodes.values()):
-        return system  # each node says where its ports are
-    if not isinstance(ports, dict) or not ports or not all(isinstance(port, int) for port in ports.values()):
-        raise PlanError(
-            f"--system={word}: ports is {ports!r}; expected names and numbers, such as {{'http': 8080}}"
-        )
-    return system
+def _is_users(module: Mapping[str, Any]) -> bool:
+    """Return whether a module, given by its variables, is neither the harness nor the standard library."""
+    package, _, rest = str(module.get("__name__")).partition(".")
+    if package == "crosswind":
+        return rest.removeprefix("system.") in (*SYSTEMS, "example")
+    return package not in sys.stdlib_module_names
 
 
-subject = lru_cache(maxsize=None)(Subject)
+subject = Subject

@@ -13,27 +13,21 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.clock import Clock, now_s
-from crosswind.harness.injector import DONE_WITHIN_S, Harm
+from crosswind.harness.injector import Injector
 from crosswind.harness.load import Load
 from crosswind.harness.plan import Plan
+from crosswind.harness.protocols import Cluster
 from crosswind.harness.recorder import Recorder
-from crosswind.harness.roll_call import RollCall
 from crosswind.harness.watch import Watch
+from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import draw, paced
-from crosswind.workloads import WORKLOADS
-from crosswind.workloads.answers import expect_returns
+from crosswind.system.loading import is_own
+from crosswind.workloads.workload import Workload
 
-LEADER_DEADLINE_S = 15.0
 RECOVERY_DEADLINE_S = 20.0
-WORKERS_DEADLINE_S = 20.0
-FINAL_READS_DEADLINE_S = 20.0
-SETTLE_DEADLINE_S = 10.0
-REHEARSAL_DEADLINE_S = 15.0
-CALM_COMMANDS = 3
-# A follower is given 500 ms to apply a command: one that is younger when the run ends cannot be judged.
-CALM_S = 0.6
 
 
 @dataclass
@@ -45,7 +39,7 @@ class Progress:
     began_ns: int = 0
     recorder: Recorder | None = None
     watch: Watch | None = None
-    harm: Harm | None = None
+    harm: Injector | None = None
     now_ns: Callable[[], int] = time.monotonic_ns
 
 
@@ -64,11 +58,13 @@ class Trial:
     ) -> None:
         self.plan = plan
         self.clock = clock
+        self._system, self._faults = plan.subject, plan.faults()
+        self.workload: Workload | None = None
         self.recorder = Recorder(clock.now_ns)
         self.schedule = plan.steps if schedule is None else tuple(schedule)
         self.facts: dict[str, Any] = {"phases": {}, "nodes": [], "workers": [], "starts": {}, "exits": []}
         self.watch: Watch | None = None
-        self.harm: Harm | None = None
+        self.harm: Injector | None = None
         # Of a simulated cluster that nobody will look at again: there is no need to heal it.
         self.abandoned = False
         # How many lists or registers the clients use at a time; None: as many as usual.
@@ -76,37 +72,47 @@ class Trial:
         self._given = schedule is not None or plan.schedule is not None
         self._show = show
         self._progress = Progress(plan, began_ns=clock.now_ns(), now_ns=clock.now_ns, recorder=self.recorder)
-        self._phase("start")
+        self.enter("start")
 
-    def prepare(self, cluster: Any) -> None:
+    def prepare(self, cluster: Cluster) -> None:
         """Draws the schedule, where none was given, and notes who is there."""
         self.facts |= {
             "nodes": list(cluster.nodes),
             "workers": list(cluster.workers),
             "capabilities": sorted(cluster.capabilities),
             "cluster": cluster.name,
-            "nemeses": [name for name in self.plan.nemeses if name != "none"],
+            "nemeses": [word for word in self.plan.fault_words if word != "none"],
+            **self._system.facts(cluster),
         }
-        if self.plan.subject is not None:
-            self.facts |= {
-                "system": self.plan.system,
-                "failover_s": self.plan.subject.failover_s,
-                "has_leaders": cluster.has_leader,
-                "delivery": self.plan.subject.options.delivery,
-            }
+        if own := [word for word in self.plan.fault_words if word.partition(":")[0] not in NEMESES]:
+            self.facts["own_faults"] = own
+        if is_own(self.plan.workload):
+            self.facts["own_workload"] = True
         if not self._given:
             pace = self.plan.pace
             steps = draw(
-                self.plan.nemeses,
+                self.plan.fault_words,
                 self.plan.seed,
                 cluster.nodes,
                 cluster.workers,
                 self.plan.length_s / pace,
                 capabilities=cluster.capabilities,
+                known=self._faults,
             )
-            self.schedule = paced(steps, pace)
+            self.schedule = paced([self._system.adapt(step, cluster) for step in steps], pace)
 
-    async def run(self, cluster: Any, logs: Path | None) -> None:
+    def run_on_this_host(self, logs: Path) -> None:
+        """Make the plan's cluster of real processes, and run on it."""
+
+        async def run(scratch: Path) -> None:
+            cluster = self._system.cluster(self.plan, scratch)
+            self.prepare(cluster)
+            await self.run(cluster, logs)
+
+        with temporary() as scratch:
+            self.clock.run(run(Path(scratch)))
+
+    async def run(self, cluster: Cluster, logs: Path | None) -> None:
         """From the cluster's start to its end. logs: where the nodes' logs go, None: nowhere."""
         try:
             await cluster.start()
@@ -117,7 +123,7 @@ class Trial:
         finally:
             await self._collect(cluster, logs)
 
-    async def _fail_with(self, cluster: Any) -> None:
+    async def _fail_with(self, cluster: Cluster) -> None:
         """Raise ClusterError as soon as the cluster fails for a reason outside the system and its faults."""
         if hasattr(cluster, "failure"):
             error = await cluster.failure()
@@ -126,21 +132,21 @@ class Trial:
             began = "load" if "load" in phases else "run"
             raise ClusterError(f"the cluster failed {since_s:.1f} s after the {began} began: {error}")
 
-    async def _phases(self, cluster: Any) -> None:
-        watch, harm = self.watch, self.harm
-        assert watch is not None and harm is not None
-        subject = self.plan.subject
-        if subject is None:
-            load_ = Load(self.plan, WORKLOADS[self.plan.workload](self.keys), cluster, self.recorder)
-            await self._until(lambda: watch.leader is not None, LEADER_DEADLINE_S)
-            await self._until(self._workers_online, WORKERS_DEADLINE_S)
-        else:  # its cluster has waited for a leader
-            load_ = Load(self.plan, subject.workload(self.plan.workload, self.keys), cluster, self.recorder)
-            expect_returns(subject.system.Client, load_.workload.answers)
-            await load_.rehearse(REHEARSAL_DEADLINE_S * self.plan.pace)
-            roll_call = RollCall(load_, cluster.nodes, subject.options.catch_up_s, cluster.unready)
-            await roll_call.before()
-        self._phase("load")
+    async def _phases(self, cluster: Cluster) -> None:
+        self.workload = self._system.workload(self.plan.workload, self.keys)
+        load_ = Load(self.plan, self.workload, cluster, self.recorder)
+        phases = self._system.phases(self, cluster, load_)
+        harm = self.harm = self._progress.harm = Injector(
+            self.schedule,
+            cluster,
+            self.recorder,
+            self.plan.length_s,
+            done_within_s=math.inf if self.clock.virtual else self._system.step_s,
+            known=self._faults,
+            after_step=phases.after_step,
+        )
+        await phases.begin()
+        self.enter("load")
         stop = asyncio.Event()
         try:
             async with asyncio.TaskGroup() as group:
@@ -153,41 +159,12 @@ class Trial:
                     await asyncio.sleep(max(0.0, until_s + harm.late_s - now_s()))
                 stop.set()
         finally:
-            self._phase("heal")
+            self.enter("heal")
             if not self.abandoned:
                 await harm.heal()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
         self.facts["recovered"] = await load_.command(self._recovery_deadline_s)
-        if subject is not None:
-            self.facts |= await cluster.traffic()
-        if not self.facts["recovered"]:  # there is nobody to ask, and the checkers say so
-            return
-        if subject is None:
-            await self._calm(load_)
-            return
-        self._phase("recovered")
-        await roll_call.after()
-        self.facts["unsettled"] = await cluster.unsettled()
-        self._phase("final")
-        self.facts["final_reads"] = await roll_call.final_reads()
-        self.facts["roll_call"] = roll_call.facts
-
-    async def _calm(self, load_: Load) -> None:
-        """Nothing is broken any more: some commands, with time to see every follower apply them; and
-        everything that was ever written to is read once more."""
-        assert self.watch is not None
-        self.facts["workers_online"] = await self._until(self._workers_online, WORKERS_DEADLINE_S)
-        self._phase("recovered")
-        for _ in range(CALM_COMMANDS):
-            # Twice, so that every run shows whether what is sent again takes effect again.
-            await load_.command(RECOVERY_DEADLINE_S, ask_twice=True)
-        calm_until = now_s() + CALM_S
-        self._phase("final")
-        wanted, answered = await load_.final_reads(FINAL_READS_DEADLINE_S * self.plan.pace)
-        self.facts["final_reads"] = {"wanted": wanted, "answered": answered}
-        self.facts["settled"] = await self._until(self._settled, SETTLE_DEADLINE_S)
-        await asyncio.sleep(max(0.0, calm_until - now_s()))
-        await self.watch.ask_for_workers()
+        await phases.end(recovered=self.facts["recovered"])
 
     @property
     def _recovery_deadline_s(self) -> float:
@@ -199,16 +176,9 @@ class Trial:
         return RECOVERY_DEADLINE_S * (1.0 if stuck else self.plan.pace)
 
     @contextlib.asynccontextmanager
-    async def _background(self, cluster: Any) -> AsyncIterator[None]:
+    async def _background(self, cluster: Cluster) -> AsyncIterator[None]:
         """Watching, and the live line, while the run goes on."""
         self.watch = self._progress.watch = Watch(cluster, self.clock)
-        self.harm = self._progress.harm = Harm(
-            self.schedule,
-            cluster,
-            self.recorder,
-            self.plan.length_s,
-            done_within_s=math.inf if self.clock.virtual else DONE_WITHIN_S,
-        )
         tasks = [asyncio.create_task(self.watch.run()), asyncio.create_task(self._show_often())]
         try:
             yield
@@ -224,8 +194,8 @@ class Trial:
             self._show(self._progress)
             await asyncio.sleep(0.5)
 
-    async def _collect(self, cluster: Any, logs: Path | None) -> None:
-        self._phase("end")
+    async def _collect(self, cluster: Cluster, logs: Path | None) -> None:
+        self.enter("end")
         try:
             if logs is not None:
                 await cluster.save_logs(logs)
@@ -236,31 +206,6 @@ class Trial:
             await cluster.stop()
             self.facts |= {"starts": dict(cluster.starts), "exits": list(cluster.exits)}
 
-    def _phase(self, name: str) -> None:
+    def enter(self, name: str) -> None:
         self.facts["phases"][name] = self.clock.now_ns()
         self._progress.phase = name
-
-    async def _until(self, condition: Callable[[], bool], deadline_s: float) -> bool:
-        """Waits for something that Watch sees; whether it came in time. The checkers judge what did not."""
-        deadline = now_s() + deadline_s
-        while not condition() and now_s() < deadline:
-            await asyncio.sleep(0.05)
-        return condition()
-
-    def _workers_online(self) -> bool:
-        """As said since this phase began: what was said before may be long past."""
-        since_ns = max(self.facts["phases"].values())
-        states = self.watch.worker_states if self.watch is not None else []
-        if not states or states[-1]["time_ns"] < since_ns:
-            return not self.facts["workers"]
-        online = states[-1]["workers"]
-        return all(online.get(worker) == "online" for worker in self.facts["workers"])
-
-    def _settled(self) -> bool:
-        """Every node answers, and has applied what any of them has committed."""
-        status = self.watch.status if self.watch is not None else {}
-        if len(status) < len(self.facts["nodes"]):
-            return False
-        applied = [int(answer["applied_index"]) for answer in status.values()]
-        committed = [int(answer["commit_index"]) for answer in status.values()]
-        return min(applied) >= max(committed)

@@ -7,6 +7,7 @@ import asyncio
 from typing import Any
 
 from crosswind.harness.clock import Clock, now_s
+from crosswind.harness.protocols import Cluster
 
 STATUS_INTERVAL_S = 0.25
 WORKERS_INTERVAL_S = 1.0
@@ -16,7 +17,7 @@ LOOP_TICK_S = 0.02
 class Watch:
     """`status` is each node's latest answer; `loop_lag_ns` the worst lateness of our own event loop."""
 
-    def __init__(self, cluster: Any, clock: Clock) -> None:
+    def __init__(self, cluster: Cluster, clock: Clock) -> None:
         self._cluster = cluster
         self._clock = clock
         self.observations: list[dict[str, Any]] = []

@@ -53,6 +53,20 @@ _ALL: tuple[Nemesis, ...] = (
 )
 
 NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}
+# Those that can be aimed at a role or a node, as in "kill:api". The others choose by the leader, or hit all.
+AIMABLE = (
+    "partition",
+    "pause",
+    "kill",
+    "stop",
+    "cloud",
+    "latency",
+    "disk",
+    "power-off",
+    "bit-rot",
+    "membership",
+    "clock",
+)
 
 
 def resolve(name: str) -> Nemesis:

@@ -44,7 +44,7 @@ class BitRot:
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanRot, step: Step) -> Evidence:
-        chosen = await choose_nodes(cluster, step.target, step.options["pick"])
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes

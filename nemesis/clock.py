@@ -59,7 +59,9 @@ class Clock:
         return steps(self.name, first, windows, targets, lambda: _options(rng, jumps))
 
     async def inject(self, cluster: CanJump, step: Step) -> Evidence:
-        chosen = await choose_nodes(cluster, step.target.removeprefix(JUMP), step.options["pick"])
+        chosen = await choose_nodes(
+            cluster, step.target.removeprefix(JUMP), step.options["pick"], aim=step.aim
+        )
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes

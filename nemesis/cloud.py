@@ -12,7 +12,7 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.kill import LOSE_UNSYNCED
 from crosswind.nemesis.nemesis import CanKill, Choices, Evidence, Facts, Setting, Step
 from crosswind.nemesis.outages import LONG_MIN_TIME_S, long_outages, start_again, take_down
-from crosswind.nemesis.targets import Chosen, choose_nodes, cloud
+from crosswind.nemesis.targets import Chosen, choose_nodes
 
 WEIGHTS = {"leader": 2, "one": 1}
 
@@ -32,7 +32,7 @@ class Cloud:
         return long_outages(self.name, rng, setting, first, WEIGHTS, lambda: _options(rng))
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
-        chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",))
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",), aim=step.aim)
         nodes = tuple(name for node in chosen.nodes for name in _up_beside(node, cluster))
         lose = step.options["lose_unsynced"]
         return await take_down(
@@ -50,10 +50,9 @@ def _options(rng: Random) -> dict[str, float]:
 def _up_beside(node: str, cluster: CanKill) -> list[str]:
     """Return all processes in the node's cloud, except those that another fault has ended and will
     restart."""
-    where = {name: cloud(name) for name in (*cluster.nodes, *cluster.workers)}
-    where |= {service: home for service, home in cluster.homes.items() if service in cluster.services}
+    where = {name: cluster.zones.get(name) for name in (*cluster.nodes, *cluster.workers, *cluster.services)}
     silenced = in_force(cluster).silenced
-    return [name for name, home in where.items() if home == cloud(node) and silenced.get(name) != "down"]
+    return [name for name, home in where.items() if home == where[node] and silenced.get(name) != "down"]
 
 
 async def _kill(cluster: CanKill, names: tuple[str, ...], lose_unsynced: bool) -> Facts:

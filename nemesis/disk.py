@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Literal
+from typing import Any, Literal, Protocol
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target, not_gone, not_replaced
@@ -33,8 +33,12 @@ OF = ("leader", "one")
 REFUSING = {"errors": "failed", "full": "was full"}
 
 
+class _HasDisks(CanHarmDisks, CanHarmFiles, Protocol):
+    """A cluster has one of the two; `target_needs` keeps each target to its own."""
+
+
 # Returns facts, complaints and the proof.
-Inject = Callable[[Any, Step, str], Awaitable[tuple[Facts, list[str], str]]]
+Inject = Callable[[_HasDisks, Step, str], Awaitable[tuple[Facts, list[str], str]]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +71,8 @@ class Disk:
         targets = choose(rng, weights, len(windows))
         return steps(self.name, first, windows, targets, lambda: _options(rng))
 
-    async def inject(self, cluster: Any, step: Step) -> Evidence:
-        chosen = await choose_nodes(cluster, step.options["of"], step.options["pick"])
+    async def inject(self, cluster: _HasDisks, step: Step) -> Evidence:
+        chosen = await choose_nodes(cluster, step.options["of"], step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
@@ -90,7 +94,7 @@ class Disk:
         force.injected[step.number] = _Harm(node, evidence)
         return evidence
 
-    async def heal(self, cluster: Any, step: Step) -> Evidence:
+    async def heal(self, cluster: _HasDisks, step: Step) -> Evidence:
         force = in_force(cluster)
         harm: _Harm | None = force.injected.get(step.number)
         if harm is None:

@@ -47,7 +47,7 @@ class Kill:
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
         # A paused node may be killed too.
-        chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",))
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], avoid=("down",), aim=step.aim)
         lose = step.options["lose_unsynced"]
         return await take_down(
             cluster, step, chosen, "killed", lambda nodes: cluster.kill(nodes, lose_unsynced=lose)

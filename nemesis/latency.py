@@ -21,7 +21,14 @@ from crosswind.nemesis.evidence import (
 )
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanDelay, Choices, Evidence, Link, Range, Setting, Step
-from crosswind.nemesis.targets import choose_nodes, drawn_pair, links_among, links_of
+from crosswind.nemesis.targets import (
+    aimed_at,
+    choose_nodes,
+    drawn_pair,
+    links_among,
+    links_of,
+    links_touching,
+)
 
 WEIGHTS = {"leader": 4, "all": 3, "one-link": 1}
 # Added to the links' own delay, each way. From 150 ms on, the round trip is near the election timeout.
@@ -47,7 +54,7 @@ class Latency:
     on: Literal["nodes"] = "nodes"
     min_nodes = 2
     min_time_s = 3.0
-    targets = tuple(WEIGHTS)
+    targets = (*WEIGHTS, "one")
     options: Mapping[str, Choices] = {
         "pick": PICK,
         "extra_ms": Range(1, 10_000),
@@ -108,12 +115,13 @@ def _options(rng: Random) -> dict[str, float]:
 async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple[Link, ...], str]:
     """Return (nodes, links in both directions, note) of a step's target."""
     everyone, pick = tuple(cluster.nodes), step.options["pick"]
+    aimed = aimed_at(cluster, step.aim)
     if step.target == "all":
-        return everyone, links_among(everyone), ""
+        return aimed, links_touching(aimed, everyone), ""
     if step.target == "one-link":
-        pair = drawn_pair(everyone, pick)
+        pair = drawn_pair(everyone, pick, aimed)
         return pair, links_among(pair), ""
-    chosen = await choose_nodes(cluster, "leader", pick)
+    chosen = await choose_nodes(cluster, step.target, pick, aim=step.aim)
     return (
         chosen.nodes,
         tuple(link for node in chosen.nodes for link in links_of(node, everyone)),

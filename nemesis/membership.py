@@ -43,7 +43,7 @@ class Membership:
         majority."""
         chosen = Chosen((), "other faults never left all nodes alone")
         if await _all_are_well(cluster):
-            chosen = await choose_nodes(cluster, step.target, step.options["pick"])
+            chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
 

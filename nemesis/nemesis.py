@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, Protocol, TypeVar
 
 # An ordered pair of sites: messages from the first to the second.
 Link = tuple[str, str]
@@ -21,7 +21,7 @@ SERVICES = ("gateway", "minio")
 CAPABILITIES = (
     *("cut", "cut-messages", "pause", "kill", "delay"),
     *("lose", "duplicate", "reorder", "corrupt", "rate"),
-    *("elections", "members", "hold", "trigger"),
+    *("elections", "members", "hold", "trigger", "user-code"),
     *("disk", "disk-log", "disk-files", "power", "clock", "clock-jump"),
     *SERVICES,
 )
@@ -50,6 +50,7 @@ class Step:
         inject
     options: all other random choices, so that a replay injects exactly the same (JSON values)
     when:    a state to wait for (states.py) once the time has come; "": none
+    aim:     the role or the node that the target is chosen from; "": all nodes
     """
 
     number: int
@@ -59,14 +60,20 @@ class Step:
     target: str
     options: Mapping[str, Any] = field(default_factory=dict)
     when: str = ""
+    aim: str = ""
+
+    @property
+    def word(self) -> str:
+        """Return the fault as --nemesis names it, such as "kill:api"."""
+        return f"{self.nemesis}:{self.aim}" if self.aim else self.nemesis
 
 
 class Cluster(Protocol):
     """What every nemesis may use. Methods that take `nodes` also take names of workers and services.
 
-    nodes:        the control-plane nodes in a fixed order; the second part of a name is its cloud
+    nodes:        in a fixed order; of the orchestrator, its control plane
     services:     those of SERVICES that it runs
-    homes:        {service: its cloud}, for services that are in one cloud
+    roles, zones: {node: its role}; {node, worker or service: its cloud}, where it has one
     capabilities: those of CAPABILITIES that it supports
     """
 
@@ -77,7 +84,9 @@ class Cluster(Protocol):
     @property
     def services(self) -> Sequence[str]: ...
     @property
-    def homes(self) -> Mapping[str, str]: ...
+    def roles(self) -> Mapping[str, str]: ...
+    @property
+    def zones(self) -> Mapping[str, str]: ...
     @property
     def capabilities(self) -> frozenset[str]: ...
     async def leader(self) -> str | None: ...
@@ -269,7 +278,10 @@ class Setting:
 Choices = Range | tuple[Any, ...]
 
 
-class Nemesis(Protocol):
+C_contra = TypeVar("C_contra", bound=Cluster, contravariant=True)
+
+
+class NemesisOf(Protocol[C_contra]):
     """A kind of fault: one file in this package, and one line in nemesis.NEMESES.
 
     It has no state of its own. What it must remember between an inject and its heal is in nemesis.in_force.
@@ -306,9 +318,13 @@ class Nemesis(Protocol):
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         """Draw this nemesis' steps for a run from its own random stream, numbered from `first`."""
 
-    async def inject(self, cluster: Any, step: Step) -> Evidence:
+    async def inject(self, cluster: C_contra, step: Step) -> Evidence:
         """Inject the fault. The evidence may still be partial; the heal's is final."""
 
-    async def heal(self, cluster: Any, step: Step) -> Evidence:
+    async def heal(self, cluster: C_contra, step: Step) -> Evidence:
         """Undo exactly what this step's inject did, even if that failed in the middle. The evidence needs
         proof of the fault and of its end."""
+
+
+# A plan compares its `needs` with the cluster's capabilities before a run begins.
+Nemesis = NemesisOf[Any]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from random import Random
-from typing import Any, Literal
+from typing import Literal
 
 from crosswind.nemesis.evidence import never_injected, no_target
-from crosswind.nemesis.nemesis import Choices, Evidence, Setting, Step
+from crosswind.nemesis.nemesis import Choices, Cluster, Evidence, Setting, Step
 
 
 class Peace:
@@ -24,8 +24,8 @@ class Peace:
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         return []
 
-    async def inject(self, cluster: Any, step: Step) -> Evidence:
+    async def inject(self, cluster: Cluster, step: Step) -> Evidence:
         return no_target(step.target)
 
-    async def heal(self, cluster: Any, step: Step) -> Evidence:
+    async def heal(self, cluster: Cluster, step: Step) -> Evidence:
         return never_injected()

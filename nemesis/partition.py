@@ -27,7 +27,15 @@ from crosswind.nemesis.evidence import (
 )
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, Choices, CutKind, Evidence, Facts, Link, Setting, Step
-from crosswind.nemesis.targets import choose_nodes, drawn_pair, find_leader, links_among, links_of
+from crosswind.nemesis.targets import (
+    aimed_at,
+    choose_nodes,
+    drawn_pair,
+    find_leader,
+    links_among,
+    links_of,
+    links_touching,
+)
 
 WEIGHTS = {
     "isolate-leader": 6,
@@ -123,14 +131,15 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
 async def _select(cluster: CanCut, step: Step) -> _Cut:
     """Choose the links to cut: one direction for one-way targets, else both."""
     everyone, pick = tuple(cluster.nodes), step.options["pick"]
+    aimed = aimed_at(cluster, step.aim)
     if step.target == "all-isolated":
-        return _Cut(everyone, links_among(everyone), "packets")
+        return _Cut(aimed, links_touching(aimed, everyone), "packets")
     if step.target == "cut-one-link":
         up = [node for node in everyone if in_force(cluster).silenced.get(node) != "down"]
-        pair = drawn_pair(up if len(up) > 1 else everyone, pick)
+        pair = drawn_pair(up if len(up) > 1 else everyone, pick, aimed)
         return _Cut(pair, links_among(pair), "packets")
     which = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
-    chosen = await choose_nodes(cluster, which, pick)
+    chosen = await choose_nodes(cluster, which, pick, aim=step.aim)
     links = tuple(link for node in chosen.nodes for link in links_of(node, everyone))
     if not step.target.startswith("one-way-"):
         return _Cut(chosen.nodes, links, "packets", note=chosen.note)

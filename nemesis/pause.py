@@ -35,7 +35,9 @@ class Pause:
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanPause, step: Step) -> Evidence:
-        return await hold_still(cluster, step, await choose_nodes(cluster, step.target, step.options["pick"]))
+        return await hold_still(
+            cluster, step, await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
+        )
 
     async def heal(self, cluster: CanPause, step: Step) -> Evidence:
         return await let_go(cluster, step)

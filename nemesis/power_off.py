@@ -47,7 +47,7 @@ class PowerOff:
 
     async def inject(self, cluster: CanLosePower, step: Step) -> Evidence:
         pick = step.options["pick"]
-        chosen = await choose_nodes(cluster, step.target, pick, avoid=("down",))
+        chosen = await choose_nodes(cluster, step.target, pick, avoid=("down",), aim=step.aim)
         torn = round(pick * 1000) if step.options["torn"] else None
         return await take_down(
             cluster, step, chosen, "without power", lambda nodes: cluster.cut_power(nodes, torn), tell=_lost

@@ -15,12 +15,15 @@ from crosswind.nemesis.nemesis import CAPABILITIES, SERVICES, Choices, Nemesis, 
 from crosswind.nemesis.states import STATES
 
 Schedule = tuple[Step, ...]
+# {name: nemesis}: a run's own faults, and ours as its system has them. Reading a schedule never loads code.
+Known = Mapping[str, Nemesis]
 # Its name in a run directory.
 FILE = "schedule.json"
 # Within this time after a cut, two heartbeats have been held back.
 PROOF_S = 0.4
 OUTAGES = ("kill", "stop", "cloud", "pause", "power-off", "bit-rot")
 _FIELDS = ("number", "at_s", "nemesis", "action", "target", "options")
+_OPTIONAL = ("when", "aim")
 # Options that are times which must fit how long the system takes to fail over.
 _PACED = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms")
 
@@ -37,6 +40,7 @@ def draw(
     time_limit_s: float,
     *,
     capabilities: Collection[str] | None = None,
+    known: Known = NEMESES,
 ) -> Schedule:
     """Draw the steps of these nemeses, sorted by time, all healed before the time limit.
 
@@ -44,13 +48,15 @@ def draw(
     capabilities: what the cluster supports; None: everything
     Raises ScheduleError if a nemesis does not fit the cluster or the time.
     """
-    check_fit(names, nodes, workers, time_limit_s, capabilities=capabilities)
+    check_fit(names, nodes, workers, time_limit_s, capabilities=capabilities, known=known)
     steps: list[Step] = []
-    for name in dict.fromkeys(names):
-        nemesis = NEMESES[name]
+    for word in dict.fromkeys(names):
+        name, _, aim = word.partition(":")
+        nemesis = _resolve(name, known)
         on = nodes if nemesis.on == "nodes" else workers
         setting = Setting(on, time_limit_s, CAPABILITIES if capabilities is None else capabilities)
-        steps += nemesis.plan(Random(f"{seed}/nemesis/{name}"), setting, len(steps) // 2)
+        drawn = nemesis.plan(Random(f"{seed}/nemesis/{word}"), setting, len(steps) // 2)
+        steps += [replace(step, aim=aim) for step in drawn] if aim else drawn
     return in_order(steps if "swarm" in names else _apart(steps))
 
 
@@ -58,7 +64,7 @@ def paced(schedule: Sequence[Step], pace: float) -> Schedule:
     """Make a schedule `pace` times as long, for a system that takes so much longer than usual to fail over."""
 
     def slower(step: Step) -> Step:
-        limits = NEMESES[step.nemesis].options
+        limits = NEMESES[step.nemesis].options if step.nemesis in NEMESES else {}
         options = {
             name: min(int(value * pace), getattr(limits[name], "high", value)) if name in _PACED else value
             for name, value in step.options.items()
@@ -88,11 +94,12 @@ def check_fit(
     time_limit_s: float,
     *,
     capabilities: Collection[str] | None = None,
+    known: Known = NEMESES,
 ) -> None:
     """Raise ScheduleError for an unknown name, or if a nemesis needs more processes, more time or other
     capabilities (None: all exist)."""
     for name in names:
-        nemesis = _resolve(name)
+        nemesis = _resolve(name.partition(":")[0], known)
         have = len(nodes if nemesis.on == "nodes" else workers)
         if have < nemesis.min_nodes:
             what = "control-plane nodes" if nemesis.on == "nodes" else "workers"
@@ -122,11 +129,11 @@ def offers(capabilities: Sequence[str]) -> str:
 
 
 def to_json(schedule: Sequence[Step]) -> list[dict[str, Any]]:
-    """Return one object for each step, with the fields of Step; `when` only where there is one."""
+    """Return one object for each step, with the fields of Step; `when` and `aim` only where there is one."""
     return [
         {field: getattr(step, field) for field in _FIELDS}
         | {"options": dict(step.options)}
-        | ({"when": step.when} if step.when else {})
+        | {field: getattr(step, field) for field in _OPTIONAL if getattr(step, field)}
         for step in schedule
     ]
 
@@ -137,7 +144,7 @@ def write(schedule: Sequence[Step], path: Path) -> None:
     path.write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
 
-def read(path: Path) -> Schedule:
+def read(path: Path, known: Known = NEMESES) -> Schedule:
     """Read a schedule's file, or that of a run directory. Raises ScheduleError."""
     file = path / FILE if path.is_dir() else path
     if file.exists() and not file.is_file():
@@ -149,7 +156,7 @@ def read(path: Path) -> Schedule:
     except (ValueError, RecursionError) as error:
         raise ScheduleError(f"{file}: not JSON: {error}") from None
     try:
-        schedule = from_json(data)
+        schedule = from_json(data, known=known)
     except ScheduleError as error:
         raise ScheduleError(f"{file}: {error}") from None
     if not schedule:
@@ -157,15 +164,15 @@ def read(path: Path) -> Schedule:
     return schedule
 
 
-def from_json(data: Any, *, capabilities: Collection[str] | None = None) -> Schedule:
+def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: Known = NEMESES) -> Schedule:
     """Read a schedule that to_json wrote, perhaps edited by hand. Raises ScheduleError, also for steps that a
     cluster with these capabilities (None: all) does not support."""
     if not isinstance(data, list):
         raise ScheduleError(f"a schedule is a list of steps, not {_kind(data)}")
-    steps = [_step(position, item) for position, item in enumerate(data)]
+    steps = [_step(position, item, known) for position, item in enumerate(data)]
     _check_pairs(steps)
     for step in steps:
-        if missing := lacking(NEMESES[step.nemesis], capabilities, step.target):
+        if missing := lacking(_resolve(step.nemesis, known), capabilities, step.target):
             raise ScheduleError(
                 f"schedule step {step.number}: {step.nemesis} {step.target} needs a cluster that"
                 f" {offers(missing)}; this one does not"
@@ -178,7 +185,7 @@ def in_order(steps: Sequence[Step]) -> Schedule:
     return tuple(sorted(steps, key=lambda step: (step.at_s, step.action == "inject", step.number)))
 
 
-def _step(position: int, data: Any) -> Step:
+def _step(position: int, data: Any, known: Known) -> Step:
     where = f"schedule step at position {position}"
     if not isinstance(data, dict):
         raise ScheduleError(f"{where}: expected an object, not {_kind(data)}")
@@ -186,8 +193,10 @@ def _step(position: int, data: Any) -> Step:
         if field not in data:
             raise ScheduleError(f"{where}: '{field}' is missing")
     for field in data:
-        if field not in (*_FIELDS, "when"):
-            raise ScheduleError(f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when")
+        if field not in (*_FIELDS, *_OPTIONAL):
+            raise ScheduleError(
+                f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim"
+            )
     number, at_s, action, options = data["number"], data["at_s"], data["action"], data["options"]
     if not isinstance(number, int) or isinstance(number, bool) or number < 0:
         raise ScheduleError(f"{where}: number is {number!r}, expected a whole number from 0")
@@ -195,18 +204,23 @@ def _step(position: int, data: Any) -> Step:
         raise ScheduleError(f"{where}: at_s is {at_s!r}, expected a number of seconds from 0")
     if action not in ("inject", "heal"):
         raise ScheduleError(f"{where}: action is {action!r}, expected inject or heal")
-    nemesis = _resolve(data["nemesis"], where)
+    nemesis = _resolve(data["nemesis"], known, where)
     if data["target"] not in nemesis.targets:
-        known = ", ".join(nemesis.targets) or "none"
-        raise ScheduleError(f"{where}: {nemesis.name} has no target {data['target']!r}; it has {known}")
+        targets = ", ".join(nemesis.targets) or "none"
+        raise ScheduleError(f"{where}: {nemesis.name} has no target {data['target']!r}; it has {targets}")
     _check_options(where, nemesis, options)
     when = data.get("when", "")
     if when and when not in STATES:
         raise ScheduleError(f"{where}: when is {when!r}, expected {' or '.join(STATES)}")
-    return Step(number, at_s, nemesis.name, action, data["target"], options, when)
+    return Step(number, at_s, nemesis.name, action, data["target"], options, when, str(data.get("aim", "")))
 
 
 def _check_options(where: str, nemesis: Nemesis, options: Any) -> None:
+    if isinstance(options, Mapping) and set(options) < set(nemesis.options):
+        name = next(name for name in nemesis.options if name not in options)
+        raise ScheduleError(
+            f"{where}: option {name} of {nemesis.name} is missing; add it: {_describe(nemesis.options[name])}"
+        )
     if not isinstance(options, Mapping) or sorted(options) != sorted(nemesis.options):
         said = f"{', '.join(sorted(options))}" if isinstance(options, Mapping) else _kind(options)
         raise ScheduleError(
@@ -242,17 +256,19 @@ def _check_pairs(steps: Sequence[Step]) -> None:
             missing = "heal" if "inject" in pair else "inject"
             raise ScheduleError(f"schedule: step {number} has no {missing}")
         inject, heal = pair["inject"], pair["heal"]
-        if (inject.nemesis, inject.target, inject.options) != (heal.nemesis, heal.target, heal.options):
+        if (inject.word, inject.target, inject.options) != (heal.word, heal.target, heal.options):
             raise ScheduleError(f"schedule: step {number} injects one fault and heals another")
         if heal.at_s <= inject.at_s:
             raise ScheduleError(f"schedule: step {number} heals at {heal.at_s:g} s, not after its inject")
 
 
-def _resolve(name: Any, where: str = "") -> Nemesis:
+def _resolve(name: Any, known: Known, where: str = "") -> Nemesis:
     try:
-        return resolve(str(name))
+        return known.get(str(name)) or resolve(str(name))
     except LookupError as error:
-        raise ScheduleError(f"{where}: {error}" if where else str(error)) from None
+        raise ScheduleError(
+            f"{where}: {error}; for a fault of your own, add --nemesis=FILE.py:Name" if where else str(error)
+        ) from None
 
 
 def _is_number(value: Any) -> bool:

@@ -11,7 +11,7 @@ from crosswind.nemesis.bursts import Length, bursts, choose, steps
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, CanPause, Choices, Cluster, Evidence, Link, Setting, Step
 from crosswind.nemesis.outages import hold_still, let_go, start_again, take_down
-from crosswind.nemesis.targets import Chosen, cloud, free, links_among
+from crosswind.nemesis.targets import Chosen, free, links_among
 
 WEIGHTS = {"pause": 1, "kill": 1}
 # Longer than an election timeout, and than a client waits for one answer.
@@ -68,4 +68,6 @@ class ServiceNemesis:
 
 
 def _between_clouds(cluster: Cluster) -> tuple[Link, ...]:
-    return tuple((src, dst) for src, dst in links_among(cluster.nodes) if cloud(src) != cloud(dst))
+    return tuple(
+        (src, dst) for src, dst in links_among(cluster.nodes) if cluster.zones[src] != cluster.zones[dst]
+    )

@@ -22,8 +22,8 @@ def _leading_term(said: Statuses) -> int:
 
 
 def _is_behind(said: Statuses) -> bool:
-    committed = max((int(status["commit_index"]) for status in said.values()), default=0)
-    return any(int(status["applied_index"]) < committed for status in said.values())
+    committed = max((int(status.get("commit_index", 0)) for status in said.values()), default=0)
+    return any(int(status.get("applied_index", 0)) < committed for status in said.values())
 
 
 # {name: whether it is reached, by what the nodes said when the waiting began and what they say now}

@@ -30,7 +30,7 @@ class Stop:
         return long_outages(self.name, rng, setting, first, WEIGHTS, lambda: {"pick": draw_pick(rng)})
 
     async def inject(self, cluster: CanKill, step: Step) -> Evidence:
-        chosen = await choose_nodes(cluster, step.target, step.options["pick"])
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         return await take_down(cluster, step, chosen, "stopped", cluster.stop_nodes, _doubt)
 
     async def heal(self, cluster: CanKill, step: Step) -> Evidence:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from random import Random
-from typing import Any, Literal
+from typing import Literal
 
 from crosswind.nemesis.bare_majority import BareMajority
 from crosswind.nemesis.bursts import CALM_AT_END_S, draw_pick, pairs
@@ -25,7 +25,7 @@ from crosswind.nemesis.evidence import never_injected, no_target
 from crosswind.nemesis.kill import Kill
 from crosswind.nemesis.latency import Latency
 from crosswind.nemesis.loss import LOSS
-from crosswind.nemesis.nemesis import Choices, Evidence, Nemesis, Setting, Step
+from crosswind.nemesis.nemesis import Choices, Cluster, Evidence, Nemesis, Setting, Step
 from crosswind.nemesis.outages import LONG_MIN_TIME_S
 from crosswind.nemesis.packets import PacketNemesis
 from crosswind.nemesis.partition import Partition
@@ -95,11 +95,11 @@ class Swarm:
                 faults.append(_noise(rng, one, setting))
         return faults
 
-    async def inject(self, cluster: Any, step: Step) -> Evidence:
+    async def inject(self, cluster: Cluster, step: Step) -> Evidence:
         """Do nothing: no step names this nemesis."""
         return no_target(step.target)
 
-    async def heal(self, cluster: Any, step: Step) -> Evidence:
+    async def heal(self, cluster: Cluster, step: Step) -> Evidence:
         return never_injected()
 
 

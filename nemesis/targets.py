@@ -27,30 +27,27 @@ class Chosen:
 
 
 async def choose_nodes(
-    cluster: Cluster, target: str, pick: float, avoid: Sequence[Silence] = ANY_SILENCE
+    cluster: Cluster, target: str, pick: float, avoid: Sequence[Silence] = ANY_SILENCE, aim: str = ""
 ) -> Chosen:
     """Choose nodes for the target "leader", "follower", "one", "majority" (of all nodes) or "all", among
     those that no fault has paused or ended.
 
     pick: a drawn number from 0 up to 1 that decides between candidates, so that a replay chooses the same
         nodes
+    aim:  the role or the node to choose from
 
     Waits up to FREE_DEADLINE_S for nodes that another fault has silenced, then chooses none. If no leader is
     known in time, `pick` decides, and the note says so.
     """
-    if target == "leader":
+    nodes = aimed_at(cluster, aim)
+    if target in ("leader", "follower") and not (aim and len(nodes) == 1):
         leader = await find_leader(cluster)
-        if leader is not None:
+        if target == "leader" and leader is not None and leader in nodes:
             return Chosen((leader,))
-        return Chosen(drawn(await free(cluster, cluster.nodes, avoid), pick, 1), _unled(cluster))
-    if target == "follower":
-        leader = await find_leader(cluster)
-        followers = [node for node in cluster.nodes if node != leader]
-        return Chosen(
-            drawn(await free(cluster, followers, avoid), pick, 1), "" if leader else _unled(cluster)
-        )
-    among = await free(cluster, cluster.nodes, avoid)
-    count = {"one": 1, "majority": len(cluster.nodes) // 2 + 1, "all": len(among)}[target]
+        others = [node for node in nodes if node != leader] or nodes
+        return Chosen(drawn(await free(cluster, others, avoid), pick, 1), "" if leader else _unled(cluster))
+    among = await free(cluster, nodes, avoid)
+    count = {"majority": len(nodes) // 2 + 1, "all": len(among)}.get(target, 1)
     return Chosen(drawn(among, pick, count))
 
 
@@ -97,15 +94,21 @@ def drawn(among: Sequence[str], pick: float, count: int) -> tuple[str, ...]:
     return tuple(node for node in among if node in taken)
 
 
-def drawn_pair(nodes: Sequence[str], pick: float) -> Link:
-    """Return one of all pairs of these nodes."""
+def drawn_pair(nodes: Sequence[str], pick: float, touching: Sequence[str] = ()) -> Link:
+    """Return one of all pairs of these nodes; if possible, one with a node of `touching`."""
     pairs = list(combinations(nodes, 2))
+    pairs = [pair for pair in pairs if set(pair) & set(touching)] or pairs
     return pairs[int(pick * len(pairs))]
 
 
-def cloud(name: str) -> str:
-    """Return the cloud of a node or a worker: aws for cp-aws-1."""
-    return name.split("-")[1]
+def aimed_at(cluster: Cluster, aim: str) -> tuple[str, ...]:
+    """Return the nodes of a role, or the node of this name; all nodes for ""."""
+    return tuple(node for node in cluster.nodes if not aim or aim in (node, cluster.roles[node]))
+
+
+def links_touching(some: Sequence[str], nodes: Sequence[str]) -> tuple[Link, ...]:
+    """Return every directed link between two of the nodes that has an end at one of `some`."""
+    return tuple(link for link in links_among(nodes) if set(link) & set(some))
 
 
 def links_of(node: str, nodes: Sequence[str]) -> tuple[Link, ...]:

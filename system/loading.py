@@ -1,8 +1,14 @@
-"""Finds the class that describes a system: one of SYSTEMS, or a class in a user's own file."""
+"""Loads what a plan names: a system, a workload, a fault or a check, by a word such as `file.py:Name`."""
 
 from __future__ import annotations
 
+import copy
+import inspect
 import sys
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache
 from importlib import import_module
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
@@ -12,52 +18,123 @@ from typing import Any
 from crosswind.system import ORCHESTRATOR, SYSTEMS
 from crosswind.system.interface import WAYS
 
-# {"path of its file:class": the class}, so that a file is executed once, and so that classes which a test
-# passes to crosswind.run are found without executing their file again.
-_LOADED: dict[str, type[Any]] = {}
-_EXPECTED = f"a class `Client` and {' or '.join(f'`{way}`' for way in WAYS)}"
-
 
 class LoadError(ValueError):
-    """There is no such system, or its file does not describe one; the message is one line."""
+    """A word names nothing, or something of another kind; the message is one line."""
 
 
-def load(word: str) -> type[Any]:
-    """Return the class for a value of --system: `etcd`, `mydb.py` or `mydb.py:MyDb`.
+@dataclass(frozen=True, slots=True)
+class Kind:
+    """A kind of thing that users write. flag: the option that takes it; expected: what `fits` looks for"""
 
-    Without a class name it is the first class of the file that has `Client` and one of WAYS. Raises LoadError. An
-    exception that the file itself raises passes through.
+    flag: str
+    expected: str
+    fits: Callable[[Any], bool]
+
+
+SYSTEM = Kind(
+    "system",
+    f"a class `Client` and {' or '.join(f'`{way}`' for way in WAYS)}",
+    lambda thing: hasattr(thing, "Client") and any(hasattr(thing, way) for way in WAYS),
+)
+WORKLOAD = Kind("workload", "a method `draw`", lambda thing: hasattr(thing, "draw"))
+FAULT = Kind("nemesis", "a method `inject`", lambda thing: hasattr(thing, "inject"))
+CHECK = Kind(
+    "check",
+    "a method `check`, and no such function",
+    lambda thing: hasattr(thing, "check") or (callable(thing) and not isinstance(thing, type)),
+)
+
+
+class Reference(str):
+    """The word for an object that a test has passed, together with that object. Only the word is saved.
+
+    loadable: whether the word alone gives the same again, so that a command line can repeat the run
     """
-    file, _, name = word.partition(":")
-    if file in SYSTEMS:
-        return _pick(import_module(f"crosswind.system.{file}"), name, word)
-    path = Path(file)
-    if path.suffix != ".py":
-        known = ", ".join((ORCHESTRATOR, *SYSTEMS))
-        raise LoadError(f"--system={word}: no such system; there are: {known}, or the path of a Python file")
-    if not path.is_file():
-        raise LoadError(f"--system={word}: there is no such file; `crosswind new {file}` writes an example")
-    key = f"{path.resolve()}:{name}"
-    if key not in _LOADED:
-        _LOADED[key] = _pick(_execute(path.resolve()), name, word)
-    return _LOADED[key]
+
+    thing: Any
+    loadable: bool
+    _pristine: Any = None
+
+    def __deepcopy__(self, memo: object) -> str:
+        return str(self)
+
+    def fresh(self) -> Any:
+        """Return the object itself at first. A repeated run gets a copy of what it was before its first run."""
+        if self._pristine is None:
+            self._pristine = _copy(self.thing)
+            return self.thing
+        return _copy(self._pristine)
 
 
-def word_of(system: type[Any]) -> str:
-    """Return the value of --system that finds this class, and remember the class under it. Raises LoadError
-    for a class inside of a function, which no command could find."""
-    if "<locals>" in system.__qualname__:
-        raise LoadError(
-            f"{system.__name__} is defined inside of a function; move it to the top level of its file"
-        )
-    module = sys.modules.get(system.__module__)
-    file = Path(getattr(module, "__file__", None) or "unknown.py").resolve()
-    here = Path.cwd()
-    word = f"{file.relative_to(here) if file.is_relative_to(here) else file}:{system.__qualname__}"
-    _LOADED[f"{file}:{system.__qualname__}"] = system
+def word_of(thing: Any) -> str:
+    """Return the word that names a class, a function or an object. A word stays as it is."""
+    if isinstance(thing, (str, Path)):
+        return thing if isinstance(thing, str) else str(thing)
+    named = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
+    module = sys.modules.get(named.__module__)
+    file, here = Path(getattr(module, "__file__", None) or "unknown.py").resolve(), Path.cwd()
+    word = Reference(f"{file.relative_to(here) if file.is_relative_to(here) else file}:{named.__name__}")
+    word.thing = thing
+    is_top = getattr(module, named.__name__, None) is named and file.is_file()
+    word.loadable = is_top and (thing is named or _is_as_new(thing))
     return word
 
 
+def is_own(word: str) -> bool:
+    """Return whether the word names a user's code."""
+    return isinstance(word, Reference) or word.partition(":")[0].endswith(".py")
+
+
+def name_of(word: str) -> str:
+    """Return a short name, without loading anything: `Payments` for `shop.py:Payments`."""
+    file, _, name = word.partition(":")
+    return (name or Path(file).stem) if is_own(word) else word
+
+
+def instance(thing: Any) -> Any:
+    """Return a new object of a class, and anything else as it is."""
+    return thing() if isinstance(thing, type) else thing
+
+
+def fresh(word: str, kind: Kind) -> Any:
+    """Return the object that a word names, without the state of earlier runs."""
+    thing = load(word, kind)
+    return instance(word.fresh() if isinstance(word, Reference) else _copy(thing))
+
+
+def load(word: str, kind: Kind = SYSTEM) -> Any:
+    """Return what a word names: `etcd`, `mydb.py` or `mydb.py:MyDb`. Raises LoadError.
+
+    Without a name it is the first class of the file that is of this kind.
+    """
+    file, _, name = word.partition(":")
+    where = f"--{kind.flag}={word}"
+    if isinstance(word, Reference):
+        if not kind.fits(word.thing):
+            raise LoadError(
+                f"{name} is no {kind.flag}: expected a class with {kind.expected.partition(',')[0]}"
+            )
+        return word.thing
+    if kind is SYSTEM and file in SYSTEMS:
+        return _pick(import_module(f"crosswind.system.{file}"), name, kind, where)
+    if not is_own(word):
+        known = f"there are: {', '.join((ORCHESTRATOR, *SYSTEMS))}, or" if kind is SYSTEM else "expected"
+        raise LoadError(f"{where}: no such {kind.flag}; {known} the path of a Python file")
+    if not Path(file).is_file():
+        hint = f"; `crosswind new {file}` writes an example" if kind is SYSTEM else ""
+        raise LoadError(f"{where}: there is no such file{hint}")
+    try:
+        module = _execute(Path(file).resolve())
+    except Exception as error:
+        at = traceback.extract_tb(error.__traceback__)[-1]
+        raise LoadError(
+            f"{where}: {type(error).__name__}: {error} ({Path(at.filename).name}:{at.lineno})"
+        ) from error
+    return _pick(module, name, kind, where)
+
+
+@cache
 def _execute(path: Path) -> ModuleType:
     """Run a file as a module that may import its neighbours."""
     name = f"crosswind_system_{path.stem}"
@@ -71,14 +148,36 @@ def _execute(path: Path) -> ModuleType:
     return module
 
 
-def _pick(module: ModuleType, name: str, word: str) -> type[Any]:
-    own = {n: c for n, c in vars(module).items() if isinstance(c, type) and c.__module__ == module.__name__}
-    systems = {n: c for n, c in own.items() if hasattr(c, "Client") and any(hasattr(c, way) for way in WAYS)}
+def _pick(module: ModuleType, name: str, kind: Kind, where: str) -> Any:
+    if hasattr(module, name) and kind.fits(getattr(module, name)):
+        return getattr(module, name)
+    found = {
+        known: thing
+        for known, thing in vars(module).items()
+        if getattr(thing, "__module__", None) == module.__name__ and kind.fits(thing)
+    }
     if name:
-        if name not in systems:
-            known = ", ".join(systems) or "none"
-            raise LoadError(f"--system={word}: no class {name} with {_EXPECTED}; there are: {known}")
-        return systems[name]
-    if not systems:
-        raise LoadError(f"--system={word}: no class in it has {_EXPECTED}")
-    return next(iter(systems.values()))
+        raise LoadError(
+            f"{where}: no class {name} with {kind.expected}; there are: {', '.join(found) or 'none'}"
+        )
+    if not found:
+        raise LoadError(f"{where}: no class in it has {kind.expected}")
+    if kind is not SYSTEM and len(found) > 1:
+        raise LoadError(f"{where}: add the name after a colon; there are: {', '.join(found)}")
+    return next(iter(found.values()))
+
+
+def _is_as_new(thing: Any) -> bool:
+    """Return whether its class, called without arguments, gives the same object."""
+    return getattr(thing, "__dict__", None) == {} and type(thing).__init__ is object.__init__
+
+
+def _copy(thing: Any) -> Any:
+    try:
+        return copy.deepcopy(thing)
+    except Exception:  # it holds a connection or the like, which the copies then share
+        shallow = copy.copy(thing)
+        for name, value in getattr(thing, "__dict__", {}).items():
+            if isinstance(value, (list, dict, set)):
+                vars(shallow)[name] = copy.copy(value)
+        return shallow

@@ -12,7 +12,6 @@ from crosswind.harness.recorder import Recorder
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Evidence, Setting
 from crosswind.nemesis.schedule import paced
-from crosswind.workloads import WORKLOADS
 
 LASTS_S = 0.5
 TRIES = 3
@@ -24,7 +23,7 @@ async def suffer(cluster: Any, plan: Plan, name: str) -> Evidence:
     nemesis, subject = NEMESES[name], plan.subject
     on = cluster.workers if nemesis.on == "workers" else cluster.nodes
     steps = nemesis.plan(Random(1), Setting(on, 60, cluster.capabilities), 0)
-    workload = subject.workload(plan.workload, None) if subject else WORKLOADS[plan.workload](None)
+    workload = subject.workload(plan.workload, None)
     stop = asyncio.Event()
     loading = asyncio.create_task(Load(plan, workload, cluster, Recorder()).run(stop))
     try:

@@ -9,8 +9,7 @@ from random import Random
 from typing import Any, Literal
 
 from crosswind.system.interface import Fail
-from crosswind.system.orchestrator.client import Service
-from crosswind.system.orchestrator.object_client import (
+from crosswind.system.orchestrator.object_requests import (
     GetObject,
     ObjectAnswer,
     ObjectRequest,
@@ -18,6 +17,7 @@ from crosswind.system.orchestrator.object_client import (
     ReplaceObject,
     expected_etag,
 )
+from crosswind.workloads.append import Lists
 from crosswind.workloads.drawn_registers import DrawnRegisters
 from crosswind.workloads.workload import Value, Workload
 
@@ -40,7 +40,8 @@ class Objects(Workload):
     methods = frozenset({"submit"})
     write = "write"
     operations = ("write", "read", "cas")
-    service: Service = "workers"
+    role = "worker"
+    beside: type[Workload] | None = Lists
     needs: frozenset[str] = frozenset({"minio"})
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:

@@ -7,7 +7,6 @@ from random import Random
 from types import MappingProxyType
 from typing import Any, Protocol
 
-from crosswind.system.orchestrator.client import Service
 from crosswind.workloads.answers import number
 
 __all__ = ["Unfinished", "Value", "Workload", "number"]
@@ -31,11 +30,12 @@ class Workload(Protocol):
     optional: methods that are used if they are there
     answers:  the methods whose result counts
     declines: errors of failed operations that are ordinary answers of a node that serves
-    write:    the operation that changes something and is possible at any time
+    write:    the operation that changes something and is possible at any time; "": any
     model:    what its histories are judged as (checkers.judging.JUDGES)
     model_options: options of that judge
     checkers: names (checkers.CHECKERS) of what judges them instead or besides, if any
-    service:  the service of the orchestrator that handles its operations
+    role:     that of the nodes which handle its operations; "": those that the system names for clients
+    beside:   with such a role, a workload whose writes keep the usual nodes at work
     needs:    the capabilities a cluster must offer, of nemesis.nemesis.CAPABILITIES
     """
 
@@ -51,7 +51,8 @@ class Workload(Protocol):
     model: str = ""
     model_options: Mapping[str, Any] = MappingProxyType({})
     checkers: tuple[str, ...] = ()
-    service: Service = "control-plane"
+    role: str = ""
+    beside: type[Workload] | None = None
     needs: frozenset[str] = frozenset()
 
     @property
@@ -64,6 +65,10 @@ class Workload(Protocol):
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
         """The next operation's (f, value); written values are unique in a run."""
+
+    def recorded(self, value: Value) -> Value:
+        """Return a drawn value as the history records it."""
+        return value
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         """Carries an operation out and returns its completion's value. Raises Fail if it changed nothing;

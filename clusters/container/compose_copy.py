@@ -30,10 +30,11 @@ SIDE = "crosswind-side"
 BUILT = "crosswind-built"
 
 
-def read(system: type[Any]) -> Facts:
+def read(system: Any) -> Facts:
     """Return the file that `compose` names, with every variable, path and extension resolved by Compose. Raises
     ClusterError."""
-    folder = next(Path(inspect.getfile(kind)).parent for kind in system.__mro__ if "compose" in vars(kind))
+    kinds = (system if isinstance(system, type) else type(system)).__mro__
+    folder = Path(inspect.getfile(next((kind for kind in kinds if "compose" in vars(kind)), kinds[0]))).parent
     names = [system.compose] if isinstance(system.compose, str | Path) else system.compose
     files = [folder / name for name in names]
     for file in files:

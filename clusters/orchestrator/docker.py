@@ -79,7 +79,7 @@ class DockerCluster(Observed, HasDisks):
         self.nodes = sites.control_plane(nodes)
         self.workers = sites.WORKERS
         self.services = compose.SERVICES
-        self.homes = dict(sites.HOMES)
+        self.roles, self.zones = sites.ROLES, sites.ZONES
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"docker-{seed}"
         self._data_dir = data_dir.absolute()

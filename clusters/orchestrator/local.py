@@ -57,7 +57,7 @@ class LocalCluster(Observed, Supervised):
     node_counts = (1, 3, 5)
     # Of one with a store.
     capabilities = Supervised.capabilities | {"cut-messages", "elections", object_store.NAME}
-    homes = sites.HOMES
+    roles, zones = sites.ROLES, sites.ZONES
 
     def __init__(
         self,
@@ -75,8 +75,8 @@ class LocalCluster(Observed, Supervised):
     ) -> None:
         self.nodes = sites.control_plane(nodes)
         self.workers = sites.WORKERS if workers else ()
-        self.services = tuple(sites.HOMES) if store else ()
-        self.capabilities = type(self).capabilities - frozenset(sites.HOMES) | frozenset(self.services)
+        self.services = tuple(sites.SERVICES) if store else ()
+        self.capabilities = type(self).capabilities - frozenset(sites.SERVICES) | frozenset(self.services)
         self.client_sites = sites.CLIENT_SITES
         self.cluster_id = f"local-{seed}"
         self.starts: dict[str, int] = {}

@@ -69,7 +69,7 @@ class SimCluster(Harms):
         | {"hold", "trigger", "disk", "disk-log", "clock", "elections"}
     )
     services: tuple[str, ...] = ()
-    homes: Mapping[str, str] = {}
+    roles, zones = sites.ROLES, sites.ZONES
     client_sites = sites.CLIENT_SITES
 
     def __init__(

@@ -10,8 +10,15 @@ from crosswind.clusters.machine.addresses import Pair
 _NODES = ("cp-aws-1", "cp-gcp-1", "cp-azure-1", "cp-aws-2", "cp-gcp-2")
 WORKERS = ("worker-aws-1", "worker-aws-2", "worker-gcp-1", "worker-azure-1")
 CLIENT_SITES = ("client-aws", "client-gcp", "client-azure")
-# {service: its cloud}
-HOMES = {"minio": "aws"}
+# Those that run in one of the clouds.
+SERVICES = ("minio",)
+ROLES = {**dict.fromkeys(_NODES, "control-plane"), **dict.fromkeys(WORKERS, "worker")}
+# {site: its cloud}
+ZONES = {
+    **dict.fromkeys(("cp-aws-1", "cp-aws-2", "worker-aws-1", "worker-aws-2", "client-aws", "minio"), "aws"),
+    **dict.fromkeys(("cp-gcp-1", "cp-gcp-2", "worker-gcp-1", "client-gcp"), "gcp"),
+    **dict.fromkeys(("cp-azure-1", "worker-azure-1", "client-azure"), "azure"),
+}
 
 
 def control_plane(count: int) -> tuple[str, ...]:
@@ -22,7 +29,7 @@ def control_plane(count: int) -> tuple[str, ...]:
 
 
 def cloud(site: str) -> str:
-    return HOMES.get(site) or site.split("-")[1]
+    return ZONES[site]
 
 
 def dials(nodes: Sequence[str], workers: Sequence[str], services: Sequence[str] = ()) -> list[Pair]:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -14,8 +17,10 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.client import Calls, UserClient, describe
 from crosswind.clusters.user.client_routes import ClientRoutes
+from crosswind.clusters.user.layout import Layout, has_leaders, parts_of
 from crosswind.clusters.user.options import Options
 from crosswind.system.interface import Node
+from crosswind.system.loading import instance
 
 Facts = dict[str, Any]
 
@@ -27,16 +32,17 @@ POLL_S = 0.05
 MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError)
 
 
-class Described:
+class Described(ABC):
     """A base for clusters, which calls the methods of the class that describes the system (system/interface.py).
 
     A cluster fills `_direct` when it starts.
-    system: the class; one object of it serves one cluster
+    system: a class, of which the cluster makes one object, or such an object
     starts: {node: boots started}. exits: {"node", "time_ns", "code", "why"} of processes that ended unasked
     """
 
     services = workers = ()
-    homes: Mapping[str, str] = {}
+    name: str
+    zones: Mapping[str, str] = {}
     clock = HostClock
     # Nodes may have nothing to say to each other, as followers of a primary.
     may_be_quiet = True
@@ -45,18 +51,21 @@ class Described:
     # What it supports for every system.
     capabilities: frozenset[str]
 
-    def __init__(self, system: type[Any], seed: int, nodes: Sequence[str]) -> None:
-        self._system = system()
-        self._options = Options.of(self._system)
-        self.nodes = tuple(nodes)
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
+        self._system = instance(system)
+        self._parts = {role: instance(part) for role, part in parts_of(self._system).items()}
+        self.layout = self.layout_of(self._system, nodes)
+        self.roles = self.layout.roles
+        self.options = Options.of(self._system)
+        self.nodes = tuple(self.roles)
         self.capabilities = self.offers(system)
-        self.client_sites = tuple(f"client-{node}" for node in self.nodes)
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
-        self.has_leader = hasattr(system, "leads")
+        self.has_leader = has_leaders(system)
+        self._sharded = False  # whether several nodes lead while nothing is broken
         # How long faults that are aimed at the leader wait for one.
-        self.leader_deadline_s = 2 * max(1.0, self._options.failover_s or 0.0)
-        self._ask_timeout_s = max(0.5, self._options.timeout_s / 4)  # of `leads` and `members`
+        self.leader_deadline_s = 2 * max(1.0, self.options.failover_s or 0.0)
+        self._ask_timeout_s = max(0.5, self.options.timeout_s / 4)  # of `leads` and `members`
         self._draws = Random(f"{seed}/any-node")
         self._calls = Calls()
         self._direct: dict[str, Node] = {}  # as the harness and its clients see them
@@ -68,15 +77,57 @@ class Described:
         self._trouble = ""  # why a node last did not tell whether it leads
 
     @classmethod
-    def offers(cls, system: type[Any]) -> frozenset[str]:
+    def offers(cls, system: Any) -> frozenset[str]:
         """Return what the cluster supports for this system, of CAPABILITIES in nemesis/nemesis.py."""
-        return cls.capabilities | ({"elections"} if hasattr(system, "leads") else frozenset())
+        return cls.capabilities | {"user-code"} | ({"elections"} if has_leaders(system) else frozenset())
+
+    @classmethod
+    def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
+        """Return the system's nodes: these, unless its roles decide. Raises ClusterError."""
+        has_names = any(hasattr(system, way) for way in ("start", "nodes"))
+        return Layout.of_nodes(system, nodes) if has_names else Layout.of_roles(system)
+
+    @abstractmethod
+    async def start(self) -> None: ...
+    @abstractmethod
+    async def stop(self) -> None: ...
+    @abstractmethod
+    async def save_logs(self, into: Path) -> None: ...
+    @abstractmethod
+    async def still_harmed(self) -> list[str]: ...
+
+    def node(self, name: str) -> Node:
+        """Return a node as clients see it."""
+        return self._direct[name]
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        return await self._calls.call(function, *arguments)
+
+    def _of_role(self, name: str, attribute: str, default: Any = None) -> Any:
+        """Return an attribute of the node's role, or else of the system."""
+        return getattr(
+            self._parts.get(self.roles[name]), attribute, getattr(self._system, attribute, default)
+        )
+
+    def can_lead(self, name: str) -> bool:
+        return self._of_role(name, "leads") is not None
+
+    async def recover(self, down: Callable[[], Collection[str]]) -> None:
+        """Call the system's `recover`, if it has one, until it succeeds. down: returns the silenced nodes"""
+
+        async def recovered() -> bool:
+            nodes = [replace(node, up=node.name not in down()) for node in self._as_peers()]
+            await self._calls.call(self._system.recover, nodes)
+            return True
+
+        if hasattr(self._system, "recover"):
+            await self._until(recovered, lambda: "`recover` does not succeed")
 
     async def _end_user_code(self) -> None:
         """Call the system's `close`, if it has one, and nothing of its class afterwards."""
-        if hasattr(self._system, "close"):
+        for part in (self._system, *self._parts.values()):
             with contextlib.suppress(Exception):
-                await self._calls.call(self._system.close)
+                await self._calls.call(part.close)
         self._calls.close()
         self._routes.close()
 
@@ -102,6 +153,9 @@ class Described:
             await self._until(is_led, lambda: f"no node leads{refused or self._trouble}")
         if not prepared:
             await self._until(self._prepare, lambda: "`prepare` does not succeed")
+        if self.has_leader:
+            await self.statuses()
+        self._sharded = len(self._terms) > 1
         self._routes = ClientRoutes(self._direct)
         self._routes.watch()
 
@@ -111,12 +165,12 @@ class Described:
 
     async def traffic(self) -> Facts:
         """Return what checkers must know about the ways that the system's traffic took."""
-        return {"clients_stay": self._routes.stay}
+        return {"clients_stay": self._routes.stay, "sharded": self._sharded}
 
     async def unready(self, name: str) -> str:
         """Return why a node is not ready; "" if it is."""
         try:
-            async with asyncio.timeout(self._options.catch_up_s):
+            async with asyncio.timeout(self.options.catch_up_s):
                 return "" if await self._ready(self._direct[name]) else "`ready` returns False"
         except MISTAKES:
             raise
@@ -127,7 +181,7 @@ class Described:
         """Wait for the system's `settled`, if it has one. Return why it did not come in time; "" if it did."""
         if not hasattr(self._system, "settled"):
             return ""
-        within_s, last = 4 * self._options.catch_up_s, ""
+        within_s, last = 4 * self.options.catch_up_s, ""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while True:
@@ -144,7 +198,9 @@ class Described:
         )
 
     def addresses(self, site: str) -> dict[str, str]:
-        return {name: next(iter(node.address.values())) for name, node in self._direct.items()}
+        return {
+            name: next(iter(node.address.values())) for name, node in self._direct.items() if node.address
+        }
 
     def client(self, site: str, *, client_id: str, pinned: str | None = None, **_: Any) -> UserClient:
         """Return a logical client. If it is not pinned, it begins with the leader."""
@@ -152,17 +208,19 @@ class Described:
             self._system.Client,
             self._direct,
             self._calls,
-            first=pinned or self._leader or self._draws.choice(self.nodes),
+            first=pinned or self._serving_leader() or self._draws.choice(self.layout.served),
             turn=(lambda refused: refused) if pinned else self._turn,
-            options=self._options,
+            options=self.options,
             routes=self._routes,
         )
 
     def _turn(self, refused: str) -> str:
         """Return the node to ask after one that refused: the leader, or else the next."""
-        if self._leader not in (None, refused):
-            return self._leader
-        return self.nodes[(self.nodes.index(refused) + 1) % len(self.nodes)]
+        served, leader = self.layout.served, self._serving_leader()
+        return leader if leader and leader != refused else served[(served.index(refused) + 1) % len(served)]
+
+    def _serving_leader(self) -> str | None:
+        return self._leader if self._leader in self.layout.served and not self._sharded else None
 
     async def statuses(self) -> dict[str, Facts]:
         """Return the status of each node that answers. The harness numbers leaders by itself, as terms; these are
@@ -180,10 +238,9 @@ class Described:
             said[name] = {
                 "node": name,
                 "boot": self.starts.get(name, 0),
-                "term": self._terms.get(name, self._led),
-                "role": "leader" if leads else "follower",
+                "term": self._terms.get(name, self._led) if self.can_lead(name) else 0,
+                "role": "leader" if leads else "follower" if self.can_lead(name) else "up",
                 "leader": name if leads else None,
-                **dict.fromkeys(("commit_index", "applied_index", "last_log_index"), 0),
             }
         leaders = [name for name in said if name in self._terms]
         self._leader = max(leaders, key=self._terms.__getitem__, default=None)
@@ -191,10 +248,10 @@ class Described:
 
     async def _look(self, name: str) -> bool | None:
         """Return whether a node leads; None: it does not answer."""
-        ask = self._system.leads if self.has_leader else _accepts
+        ask = self._of_role(name, "leads", _accepts)
         try:
             async with asyncio.timeout(self._ask_timeout_s):
-                return bool(await self._calls.call(ask, self._direct[name])) and self.has_leader
+                return bool(await self._calls.call(ask, self._direct[name])) and self.can_lead(name)
         except MISTAKES:
             raise
         except Exception as error:
@@ -202,12 +259,12 @@ class Described:
             return None
 
     async def leader(self) -> str | None:
-        """Return the node that leads; of several that say so, the one that began last. In a system without
-        leaders, draw a node."""
+        """Return the node that leads; of several that say so, the one that began last. Draw one where
+        several always lead, and any node in a system without leaders."""
         if not self.has_leader:
             return self._draws.choice(self.nodes)
-        await self.statuses()
-        return self._leader
+        leaders = [name for name, said in (await self.statuses()).items() if said["role"] == "leader"]
+        return self._draws.choice(leaders) if self._sharded and leaders else self._leader
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
         """Return (leader, term) once a node leads in a later term than that; None if none does in time, which
@@ -219,7 +276,7 @@ class Described:
         return None
 
     async def _ready(self, node: Node) -> bool:
-        return bool(await self._calls.call(getattr(self._system, "ready", _accepts), node))
+        return bool(await self._calls.call(self._of_role(node.name, "ready") or _accepts, node))
 
     async def _prepare(self) -> bool:
         await self._calls.call(self._system.prepare, self._as_peers())
@@ -229,7 +286,7 @@ class Described:
         """Asks again and again until the answer is true. Raises ClusterError after start_s, with
         what was last raised: a system that starts may answer in any way."""
         began_s = since_s = time.monotonic()
-        deadline_s, last = began_s + (self._options.start_s or START_TIMEOUT_S), ""
+        deadline_s, last = began_s + (self.options.start_s or START_TIMEOUT_S), ""
         while time.monotonic() < deadline_s:
             try:
                 async with asyncio.timeout(deadline_s - time.monotonic()):

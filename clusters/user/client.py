@@ -30,7 +30,8 @@ class Calls:
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         if inspect.iscoroutinefunction(function):
             return await function(*arguments)
-        return await asyncio.wrap_future(self.in_thread(function, *arguments))
+        result = await asyncio.wrap_future(self.in_thread(function, *arguments))
+        return await result if inspect.iscoroutine(result) else result
 
     def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
         return self._threads.submit(contextvars.copy_context().run, _guarded, function, *arguments)
@@ -92,6 +93,9 @@ class UserClient:
         """Does nothing: each operation connects if there is no connection."""
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
+        return self.operation(name)
+
+    def operation(self, name: str) -> Callable[..., Any]:
         """Return one of the client's operations as a coroutine function."""
 
         async def operate(*arguments: Any) -> Any:

@@ -32,6 +32,7 @@ from crosswind.clusters.orchestrator import compose
 from crosswind.clusters.orchestrator.deployment import free_slot
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.user.base import Described, Facts
+from crosswind.clusters.user.layout import Layout
 from crosswind.system.interface import Address, Node
 
 # Images may have to be pulled or built.
@@ -75,7 +76,7 @@ class ComposeCluster(Described, HasDisks):
 
     def __init__(
         self,
-        system: type[Any],
+        system: Any,
         seed: int,
         nodes: Sequence[str],
         *,
@@ -89,7 +90,7 @@ class ComposeCluster(Described, HasDisks):
         self._disks = Disks(private=False) if disks else None
 
     @staticmethod
-    def check(system: type[Any]) -> None:
+    def check(system: Any) -> None:
         """Raise ClusterError if there is no Docker engine, or if the file cannot be used."""
         engine = Engine()
         try:
@@ -99,6 +100,12 @@ class ComposeCluster(Described, HasDisks):
             image(engine)
         finally:
             engine.close()
+
+    @classmethod
+    def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
+        """Return the nodes, each with its service as its role."""
+        members = compose_copy.members(getattr(system, "nodes", None), compose_copy.read(system))
+        return Layout.of_nodes(system, nodes, {node: service for node, (service, _) in members.items()})
 
     # Starting and stopping.
 
@@ -134,12 +141,12 @@ class ComposeCluster(Described, HasDisks):
 
     async def _create(self, up: _Project) -> None:
         """Start all containers of a copy of the file, in the order that the file demands."""
-        users = await asyncio.to_thread(compose_copy.read, type(self._system))
+        users = await asyncio.to_thread(compose_copy.read, self._system)
         up.members = compose_copy.members(self.nodes, users)
         copy = compose_copy.make(
             users,
             up.members,
-            self._system.ports.values(),
+            sorted({port for ports in self.layout.ports.values() for port in ports.values()}),
             keep_ports=getattr(self._system, "keep_ports", False),
             side=service(await asyncio.to_thread(image, up.engine)),
         )
@@ -285,8 +292,10 @@ class ComposeCluster(Described, HasDisks):
                 ]
                 if facts["State"]["Running"]:
                     places[node] = Place.of(facts)
-                addresses = {name: _address(facts, port) for name, port in self._system.ports.items()}
-                self._direct[node] = Node(node, self._data_dir / node, addresses, addresses)
+                addresses = {name: _address(facts, port) for name, port in self.layout.ports[node].items()}
+                self._direct[node] = Node(
+                    node, self._data_dir / node, addresses, addresses, role=self.roles[node]
+                )
             others = [address for facts in found.values() for address in Place.of(facts).addresses.values()]
             await up.links.move(places, others)
 

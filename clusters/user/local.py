@@ -8,6 +8,7 @@ import shutil
 import sys
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,9 @@ from crosswind.clusters.orchestrator import launch
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.user.base import MISTAKES, Described, Facts
 from crosswind.clusters.user.client import describe
-from crosswind.system.interface import Address, Node, Start
+from crosswind.clusters.user.starting import Output, checked, command_of
+from crosswind.system.interface import Address, Node
+from crosswind.system.program import PlaceholderError
 
 # One way, between every two nodes.
 DELAY_S = 0.002
@@ -29,11 +32,13 @@ STALL_LIMIT_S = 20.0
 EMPTY = "find . -mindepth 1 -maxdepth 1 ! -name 'std*.log' -exec rm -rf {} + && sync ."
 # How a process may end that was asked to: by itself, or by the signal.
 GRACEFUL = (0, -15, 143)
+# The pause before a node that has ended is started again, if its role asks for that.
+RESTART_S = 0.2
 BIND_HINT = "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost"
 
 
 class SystemCluster(Described, Supervised):
-    """Nodes of one system, each a process group in a directory of its own.
+    """Nodes of one system, each a tree of processes in a directory of its own.
 
     Verbs and facts are as nemesis/nemesis.py has them. Between nodes there are links; clients dial nodes
     directly.
@@ -45,7 +50,7 @@ class SystemCluster(Described, Supervised):
 
     def __init__(
         self,
-        system: type[Any],
+        system: Any,
         seed: int,
         nodes: Sequence[str],
         *,
@@ -57,17 +62,22 @@ class SystemCluster(Described, Supervised):
         self._has_links = links
         self._seed, self._data_dir = seed, data_dir.absolute()
         self._places: dict[str, Node] = {}  # as `start` sees them
-        self._empty = set(nodes)  # those whose directories have no files yet
+        self._empty = set(self.nodes)  # those whose directories have no files yet
         self._removed: set[str] = set()  # those that are no members now
+        self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
+        self._down: set[str] = set()  # those that a fault has ended
+        self._was_ready: set[str] = set()
+        self._restarts: list[Facts] = []
+        self._restarting: dict[str, asyncio.Task[None]] = {}
         self._disks = Disks() if disks else None
 
     @classmethod
-    def offers(cls, system: type[Any]) -> frozenset[str]:
+    def offers(cls, system: Any) -> frozenset[str]:
         has_members = all(hasattr(system, method) for method in ("members", "remove", "add"))
         return super().offers(system) | ({"members"} if has_members else frozenset())
 
     @staticmethod
-    def check(system: type[Any]) -> None:
+    def check(system: Any) -> None:
         """Raises ClusterError if this machine cannot run one."""
         if not sys.platform.startswith("linux"):
             raise ClusterError(
@@ -81,7 +91,11 @@ class SystemCluster(Described, Supervised):
         succeeded. Raises ClusterError, which shows the last lines of a node's log."""
         try:
             await self._open()
-            await self.start_nodes(self.nodes)
+            for role, names in self._by_role(self.nodes).items():
+                await self.start_nodes(names)
+                if hasattr(self._parts.get(role), "prepare"):
+                    failed = f"`prepare` of role {role} does not succeed"
+                    await self._until(partial(self._prepare_role, role), partial(str, failed))
             await self._until_usable()
             if self._disks:
                 await self._disks.sync()  # what was set up is old when the faults begin
@@ -92,6 +106,8 @@ class SystemCluster(Described, Supervised):
     async def stop(self) -> None:
         """Ends every process and every link. Idempotent."""
         supervision, self._supervision = self._supervision, None
+        for task in self._restarting.values():
+            task.cancel()
         if supervision is not None:
             await self._end_user_code()
             await supervision.close()
@@ -114,7 +130,7 @@ class SystemCluster(Described, Supervised):
         book = await self._ask(
             "open_doors",
             nodes=list(self.nodes),
-            ports=dict(self._system.ports),
+            ports=dict(self.layout.ports),
             delay_s=DELAY_S,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
@@ -126,7 +142,9 @@ class SystemCluster(Described, Supervised):
                 for kind in ("real", "public")
             )
             directory = self._data_dir / name / "disk" if self._disks else self._data_dir / name
-            self._places[name] = Node(name, directory, real, public if self._has_links else real)
+            self._places[name] = Node(
+                name, directory, real, public if self._has_links else real, role=self.roles[name]
+            )
             self._direct[name] = replace(self._places[name], address=real)
         if self._disks:
             await self._disks.mount({name: node.directory for name, node in self._places.items()})
@@ -136,16 +154,73 @@ class SystemCluster(Described, Supervised):
         return list(self._places.values())
 
     async def traffic(self) -> Facts:
-        return await super().traffic() | {"bypasses": await self.bypasses()}
+        return await super().traffic() | {"bypasses": await self.bypasses(), "restarts": self._restarts}
+
+    async def statuses(self) -> dict[str, Facts]:
+        """Add the sizes of the logs, by which a report finds the lines of a moment."""
+        said = await super().statuses()
+        return {
+            name: of | {"logs": self._outputs[name].sizes()}
+            for name, of in said.items()
+            if name not in self._down
+        }
+
+    # Roles.
+
+    def _by_role(self, nodes: Sequence[str]) -> dict[str, list[str]]:
+        """Return {role: its nodes among these}, in the order in which roles start."""
+        return {role: [name for name in nodes if self.roles[name] == role] for role in self.roles.values()}
+
+    def _seen_by(self, role: str) -> list[Node]:
+        """Return the nodes for a role's methods. A role that is a whole system by itself sees only its own."""
+        is_whole = hasattr(self._parts.get(role), "Client")
+        return [node for node in self._places.values() if node.role == role or not is_whole]
+
+    async def _prepare_role(self, role: str) -> bool:
+        await self._calls.call(self._parts[role].prepare, self._seen_by(role))
+        return True
+
+    async def _ready(self, node: Node) -> bool:
+        text = self._of_role(node.name, "ready")
+        if isinstance(text, str):
+            return self._outputs[node.name].shows(text) and await self._runs(node.name)
+        return await super()._ready(node)
+
+    def _note_exit(self, facts: Facts) -> None:
+        name = facts["node"]
+        if self._of_role(name, "restart") is True and name in self._was_ready and not self._may_end(name):
+            self._restarts.append(facts)
+            self._restarting[name] = asyncio.create_task(self._restart(name))
+        else:
+            super()._note_exit(facts)
+
+    async def _restart(self, name: str) -> None:
+        await asyncio.sleep(RESTART_S)
+        try:
+            if name not in self._down:
+                await self._start_node(name)
+        except Exception as error:
+            self._fail(ClusterError(f"{name} cannot be started again: {describe(error)}"))
+
+    async def _take_down(self, nodes: Sequence[str]) -> None:
+        """Keep the nodes from being restarted, after a restart that is under way."""
+        if under_way := [self._restarting[name] for name in nodes if name in self._restarting]:
+            await asyncio.wait(under_way)
+        self._down.update(nodes)
+
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+        await self._take_down(nodes)
+        return await super().kill(nodes, lose_unsynced=lose_unsynced)
 
     def _may_end(self, node: str) -> bool:
         return node in self._removed or super()._may_end(node)
 
     async def still_harmed(self) -> list[str]:
         removed = [f"{name} is no member of the cluster" for name in sorted(self._removed)]
-        return [*await super().still_harmed(), *removed]
+        return [*await Supervised.still_harmed(self), *removed]
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        await self._take_down(nodes)
         facts = await super().stop_nodes(nodes)
         for of in facts.values():
             if of["exit_code"] in GRACEFUL:
@@ -155,8 +230,10 @@ class SystemCluster(Described, Supervised):
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
         """Starts what is not running; returns once it is ready."""
         ended = len(self.exits)
-        facts = dict(zip(nodes, await asyncio.gather(*map(self._start_node, nodes)), strict=True))
-        await asyncio.gather(*(self._until_ready(name, ended) for name in nodes))
+        facts: Facts = {}
+        for names in self._by_role(nodes).values():
+            facts.update(zip(names, await asyncio.gather(*map(self._start_node, names)), strict=True))
+            await asyncio.gather(*(self._until_ready(name, ended) for name in names))
         return facts
 
     # Members.
@@ -233,21 +310,27 @@ class SystemCluster(Described, Supervised):
         }
 
     async def _start_node(self, name: str) -> Facts:
-        node = self._places[name]
-        how = await self._calls.call(self._system.start, node, list(self._places.values()))
-        if not isinstance(how, Start):
-            how = Start(how)
-        if name in self._empty:
-            self._empty.remove(name)
-            node.directory.mkdir(parents=True, exist_ok=True)
+        node = self._places[name] = replace(self._places[name], first_start=name in self._empty)
+        node.directory.mkdir(parents=True, exist_ok=True)
+        try:
+            how = checked(
+                await self._calls.call(self._of_role(name, "start"), node, self._seen_by(node.role)), name
+            )
+        except PlaceholderError as error:
+            raise ClusterError(str(error)) from None
+        if node.first_start:
+            self._empty.discard(name)
             for file, content in how.files.items():
                 (node.directory / file).write_text(str(content))
-        command = [str(word) for word in how.command]
+        command, written = command_of(how, first=node.first_start), self._outputs[name].sizes()
+        self._down.discard(name)
         if self._disks:
             command = await self._disks.command(name, command)
         facts = await self._spawn(name, command, {key: str(value) for key, value in how.env.items()})
         if facts["pid"] != facts["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
+            self._outputs[name].begin(written)
+            self._direct[name] = replace(self._direct[name], pid=facts["pid"])
         return facts
 
     async def _until_ready(self, name: str, ended: int) -> None:
@@ -262,7 +345,10 @@ class SystemCluster(Described, Supervised):
                     raise ClusterError(f"{name} ended with code {facts['code']} while starting{hint}{log}")
             return bool(await self._calls.call(self._ready, self._direct[name]))
 
-        await self._until(ready, lambda: f"{name} is not ready{self._log(name)}")
+        text = self._of_role(name, "ready")
+        wanted = f": its output lacks {text!r}" if isinstance(text, str) else ""
+        await self._until(ready, lambda: f"{name} is not ready{wanted}{self._log(name)}")
+        self._was_ready.add(name)
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         directory = str(self._data_dir / name)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.layout import has_leaders, parts_of
 
 AT_LEAST_ONCE = "at-least-once"
 DELIVERIES = ("at-most-once", AT_LEAST_ONCE)
@@ -22,6 +23,7 @@ class Options:
     timeout_s: float
     catch_up_s: float
     delivery: str | None
+    consistency: str | None
     uncertain: tuple[type[Exception], ...]
     failed: tuple[type[Exception], ...]
 
@@ -29,7 +31,11 @@ class Options:
     def of(cls, system: Any) -> Options:
         """Read them from a class or an object. Raises ClusterError."""
         failover_s = _seconds(system, "failover_s", most=600)
-        if failover_s is None and hasattr(system, "leads"):
+        parts = parts_of(system).values()
+        failover_s = failover_s or max(
+            filter(None, (_seconds(part, "failover_s", 600) for part in parts)), default=None
+        )
+        if failover_s is None and has_leaders(system):
             raise ClusterError(
                 "failover_s is None; a system with `leads` needs the seconds from a leader's failure to the next"
                 " leader, such as failover_s = 2.0"
@@ -43,6 +49,7 @@ class Options:
             timeout_s=_seconds(system, "timeout_s") or TIMEOUT_S,
             catch_up_s=_seconds(system, "catch_up_s") or max(CATCH_UP_S, 5 * (failover_s or 0)),
             delivery=delivery,
+            consistency=getattr(system, "consistency", None),
             uncertain=_exceptions(system, "uncertain"),
             failed=_exceptions(system, "failed"),
         )

@@ -17,6 +17,7 @@ from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.user.base import Described, Facts
 from crosswind.clusters.user.client import UserClient, describe
 from crosswind.clusters.user.fault_commands import OF_LINKS, Act
+from crosswind.clusters.user.layout import Layout
 from crosswind.system.interface import Address, Fault, Node
 
 # {fault: the capability of nemesis/nemesis.py that its commands give}
@@ -44,10 +45,10 @@ class RunningCluster(Described):
     unfit = ("cloud", "stop")
     may_be_quiet = False  # a proof is needed on every link
 
-    def __init__(self, system: type[Any], seed: int, nodes: Sequence[str], *, data_dir: Path) -> None:
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str], *, data_dir: Path) -> None:
         super().__init__(system, seed, nodes)
         self._data_dir = data_dir.absolute()
-        self._direct = {name: _node(system, name) for name in self.nodes}
+        self._direct = {name: _node(system, name, self.layout) for name in self.nodes}
         self._own = f"run{time.time_ns() // 1_000_000}-"  # what this run's keys begin with
         self._looked: set[str] = set()  # methods of UNKEYED that have begun with nothing
         self._queue = _EmptyQueue(can_peek=hasattr(getattr(system, "Client", None), "peek"))
@@ -56,15 +57,16 @@ class RunningCluster(Described):
         self._supervision: Supervision | None = None
 
     @classmethod
-    def offers(cls, system: type[Any]) -> frozenset[str]:
+    def offers(cls, system: Any) -> frozenset[str]:
         return super().offers(system) | {
             FAULTS[name] for name in getattr(system, "faults", {}) if name in FAULTS
         }
 
     @staticmethod
-    def check(system: type[Any]) -> None:
+    def check(system: Any) -> None:
         """Raise ClusterError for an address or a fault that cannot be used."""
-        nodes = [_node(system, name) for name in system.nodes]
+        layout = Layout.of_nodes(system, list(system.nodes))
+        nodes = [_node(system, name, layout) for name in system.nodes]
         for name, fault in getattr(system, "faults", {}).items():
             if name not in FAULTS:
                 raise ClusterError(f"faults has {name!r}; it may have: {', '.join(FAULTS)}")
@@ -257,14 +259,14 @@ async def _all(tasks: Iterable[Awaitable[T]]) -> list[T]:
     return results  # type: ignore[return-value]
 
 
-def _node(system: type[Any], name: str) -> Node:
+def _node(system: Any, name: str, layout: Layout) -> Node:
     """Return a node of `nodes`: {name: host}, with the numbers of `ports`, or {name: {port's name: "host:port"}}."""
     at = system.nodes[name]
     if isinstance(at, str):
-        at = {port: f"{at}:{number}" for port, number in system.ports.items()}
+        at = {port: f"{at}:{number}" for port, number in layout.ports[name].items()}
     if not isinstance(at, dict) or not all(
         str(address).rpartition(":")[2].isdigit() for address in at.values()
     ):
         raise ClusterError(f"nodes[{name!r}] is {at!r}; expected a host, or {{port's name: 'host:port'}}")
     addresses = {port: Address(address) for port, address in at.items()}
-    return Node(name, Path(name), addresses, addresses)
+    return Node(name, Path(name), addresses, addresses, role=layout.roles[name])

@@ -24,6 +24,12 @@ if TYPE_CHECKING:
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     files.add_arguments(parser)
     parser.add_argument(
+        "--run-checks",
+        action="store_true",
+        help="execute the Python files that a run names, to apply its own checks again; without this, their stored"
+        " verdicts are shown",
+    )
+    parser.add_argument(
         "--html", type=Path, metavar="PAGE", help="write the report of one file, such as report.html"
     )
 
@@ -32,6 +38,8 @@ def run(options: argparse.Namespace) -> int:
     """Return the worst exit code of all files. Raises RecordError, OptionError."""
     if options.html is not None and len(options.files) != 1:
         raise OptionError(f"--html: expected one file to judge, not {len(options.files)}")
+    if options.model is not None and options.run_checks:
+        raise OptionError("--run-checks is for a run directory; omit it, or --model")
     if options.model is not None:
         return files.run(options, lambda judged: _report_file(judged, options))
     files.prepare(options)
@@ -42,10 +50,11 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
     """Judge a run directory, leave it as it is, and return the exit code."""
     # Imported here: it loads all workloads, nemeses and numpy, which a plain history does not need.
     from crosswind.harness.judge import judge, model_of
+    from crosswind.harness.own_checks import checked_again
 
     began = time.perf_counter()
     try:
-        saved = load(path)
+        saved = checked_again(load(path)) if options.run_checks else load(path)
         verdicts = judge(saved, **_run_options(model_of(saved), options))
     except (RecordError, OptionError) as error:
         hint = "" if path.is_dir() else "; to judge a history file, name its data type with --model"
@@ -96,6 +105,8 @@ def _print_text(judged: Run, options: argparse.Namespace) -> None:
     print(verdict_lines(judged.verdicts or ()))
     for verdict in judged.verdicts or ():
         lines = [f"  warning: {warning}" for warning in verdict.warnings]
+        if verdict.evidence.get("own") and not options.run_checks:
+            lines.append("  this is the stored verdict; --run-checks executes the check again")
         if options.explain and verdict.anomalies:
             names_ops = any(anomaly.ops for anomaly in verdict.anomalies)
             lines += files.explanation(verdict, judged.history if names_ops else None)

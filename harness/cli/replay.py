@@ -5,24 +5,19 @@ from __future__ import annotations
 import argparse
 import json
 import os
-import shutil
 import sys
-import time
-from dataclasses import replace
 from pathlib import Path
 
 from crosswind.checkers.cli import EXIT_CODES, duration_s
 from crosswind.checkers.verdict import Validity
-from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.commands import pasteable
 from crosswind.harness.run import RUNS, again
 from crosswind.harness.search import saved
-from crosswind.harness.search.repeat import OnProcesses
+from crosswind.harness.search.repeat import LIMIT_S, shrink_on_processes
 from crosswind.harness.search.replay import PartedError, replay
-from crosswind.harness.search.shrink import CannotShrinkError, Shrunk, shrink
+from crosswind.harness.search.shrink import CannotShrinkError, shrink
 
 SIMULATOR_LIMIT_S = 60.0
-PROCESSES_LIMIT_S = 900.0
 
 TEST = '''"""Fails as long as the simulator finds {kind} with this schedule, or any other violation."""
 
@@ -59,7 +54,8 @@ def run_shrink(options: argparse.Namespace) -> int:
     was = saved.of_run(options.run, simulated=False)
     try:
         if was.tuning is None:
-            return _shrink_on_processes(was, options.limit or PROCESSES_LIMIT_S)
+            print(shrink_on_processes(was, options.limit or LIMIT_S))
+            return 0
         shrunk = shrink(was, options.limit or SIMULATOR_LIMIT_S)
     except CannotShrinkError as error:
         print(f"crosswind: {error}", file=sys.stderr)
@@ -68,31 +64,10 @@ def run_shrink(options: argparse.Namespace) -> int:
     result = again(left.plan, RUNS, left.schedule, left.tuning)
     test = options.test or result.directory / f"test_{_name(left)}.py"
     test.write_text(_test(left), encoding="utf-8")
-    print(_told(shrunk, "CPU s"))
+    print(shrunk.told("CPU s"))
     print(f"  run:    {os.path.relpath(result.directory)}")
     print(f"  test:   {pasteable(f'pytest {os.path.relpath(test)}')}")
     return 0
-
-
-def _shrink_on_processes(was: saved.Saved, limit_s: float) -> int:
-    """Shrink with real runs, of which only the smallest that shows the violation is kept."""
-    with temporary() as scratch:
-        repeat = OnProcesses(Path(scratch))
-        shrunk = shrink(was, limit_s, repeat, time.monotonic)
-        assert repeat.shown is not None
-        kept = RUNS / repeat.shown.name
-        shutil.move(repeat.shown, kept)
-    print(_told(shrunk, "s"))
-    print(f"  run:    {os.path.relpath(kept)}")
-    plan = replace(shrunk.saved.plan, schedule=os.path.relpath(kept))
-    print(f"  again:  {pasteable(plan.command)}")
-    return 0
-
-
-def _told(shrunk: Shrunk, unit: str) -> str:
-    kind, took = shrunk.saved.kinds[0], f"{shrunk.tries} runs, {shrunk.took_s:.1f} {unit}"
-    steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.nemesis} {s.target}" for s in shrunk.saved.schedule]
-    return "\n".join([f"{kind} needs {shrunk.after} of {shrunk.before} faults ({took})", *steps])
 
 
 def _test(left: saved.Saved) -> str:

@@ -17,7 +17,6 @@ from pathlib import Path
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
-from crosswind.clusters.user.local import SystemCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import RUNS
@@ -125,8 +124,7 @@ def operations_a_second(plan: Plan, *, links: bool) -> float:
     through link proxies."""
     of, clock = subject(plan.system), HostClock()
     with temporary() as folder:
-        names = of.names(plan.nodes)
-        cluster = SystemCluster(of.system, plan.seed, names, data_dir=Path(folder), links=links)
+        cluster = of.cluster(plan, Path(folder), links=links)
         trial = Trial(plan, clock)
         trial.prepare(cluster)
         clock.run(trial.run(cluster, None))

@@ -6,8 +6,12 @@ command line asks for a run it only adds flags. harness/plugin/session.py import
 
 from __future__ import annotations
 
+import os
+from collections.abc import Generator
+
 import pytest
 
+from crosswind.harness.defaults import SEED_VARIABLE, SESSION
 from crosswind.harness.plugin.options import add_options, given
 
 _FAILED = "crosswind/failed"
@@ -27,6 +31,18 @@ def pytest_configure(config: pytest.Config) -> None:
     from crosswind.harness.plugin.session import RunSession
 
     config.pluginmanager.register(RunSession(config), "crosswind-runs")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+    """Tell runs that a test starts their seed, and the test that repeats them."""
+    seeds = item.config.getoption("crosswind_seed", None) or [os.environ.get(SEED_VARIABLE, "")]
+    file = os.path.relpath(item.path, item.config.invocation_params.dir)
+    SESSION.update(seed=seeds[-1], test=f"{file}::{item.nodeid.partition('::')[2]}")
+    try:
+        return (yield)
+    finally:
+        SESSION.clear()
 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)

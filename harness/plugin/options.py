@@ -7,28 +7,18 @@ from __future__ import annotations
 
 import itertools
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from random import SystemRandom
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from crosswind.harness.defaults import CONCURRENCY, FLAGS, NODES, RATE, TIME_LIMIT_S
 from crosswind.harness.errors import PlanError
 from crosswind.system import ORCHESTRATOR, SYSTEMS
 
 if TYPE_CHECKING:
     from crosswind.harness.plan import Plan
-
-TIME_LIMIT_S = 12.0
-RATE = 80.0
-CONCURRENCY = 12
-NODES = 3
-
-DEFAULT_WORKLOADS = ("append", "register")
-DEFAULT_NEMESES = ("partition", "pause", "kill", "latency")
-# What `pytest -m nemesis` runs besides every default workload under every default nemesis.
-DEFAULT_EXTRAS = (("append", ("workers",)),)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,9 +83,6 @@ def _mutant(text: str) -> str:
     return mutant.name if mutant is not None else text
 
 
-# The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.
-FLAGS: dict[str, str] = {}
-
 _INT = _number(int, "a whole number")
 _FLOAT = _number(float, "a number")
 OPTIONS = (
@@ -103,14 +90,15 @@ OPTIONS = (
         "workload",
         str,
         True,
-        "what the clients do: append, register, set, counter, queue, lock, bank, txn, unique-ids, storage",
+        "what clients do: append, register, set, counter, queue, lock, bank, txn, unique-ids, storage, or FILE.py:Name",
         asks=True,
     ),
     Option(
         "nemesis",
         str,
         False,
-        "faults; a comma puts several into one run, a repeated flag makes several runs",
+        "faults, also kill:ROLE or FILE.py:Name; a comma puts several into one run,"
+        " a repeated flag makes several runs",
         asks=True,
     ),
     Option("cluster", str, True, "where the system runs: local, docker, simulator (or sim)", asks=True),
@@ -118,7 +106,7 @@ OPTIONS = (
     Option("time-limit", _FLOAT, True, f"seconds of load and faults (default {TIME_LIMIT_S:g})"),
     Option("rate", _FLOAT, True, f"operations a second, all processes together (default {RATE:g})"),
     Option("concurrency", _INT, True, f"processes at a time (default {CONCURRENCY})"),
-    Option("nodes", _INT, True, f"control-plane nodes: 1, 3 or 5 (default {NODES})"),
+    Option("nodes", _INT, True, f"how many nodes; the orchestrator has 1, 3 or 5 (default {NODES})"),
     Option("mutant", _mutant, True, "plant this bug into the system (crosswind mutants --list)", asks=True),
     Option(
         "attach",
@@ -136,6 +124,7 @@ OPTIONS = (
         " (`crosswind new mydb.py` writes an example)",
         asks=True,
     ),
+    Option("check", str, True, "checks of your own for the history: FILE.py:name"),
     Option("consistency", str, True, "what transactions must satisfy (default strict-serializable)"),
     Option(
         "schedule",
@@ -175,17 +164,19 @@ def given(config: pytest.Config) -> bool:
 
 def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
     """Return the runs asked for, in a fixed order. Raises pytest.UsageError for a plan that cannot run."""
-    from crosswind.harness.plan import Plan
+    from crosswind.harness.plan import Plan, subject
+    from crosswind.system.loading import is_own
 
     try:
         values = {option.name: _values(config, option) for option in OPTIONS}
         systems = values["system"] or [ORCHESTRATOR]
         nodes = min(values["nodes"] or [NODES])
         if values["schedule"]:
-            if values["nemesis"]:
+            if not all(is_own(word) for words in values["nemesis"] for word in words):
                 raise PlanError("--nemesis and --schedule: give one of them; a schedule names its faults")
-            values["nemesis"] = [("none",)]  # the plan takes them from the schedule
+            values["nemesis"] = values["nemesis"] or [("none",)]  # the plan takes them from the schedule
         values["seed"] = values["seed"] or [default_seed]
+        checks = tuple(values.pop("check"))
         # The rest are fields of the plan, which has their defaults.
         tuning = {
             "time_limit_s" if name == "time-limit" else name: found
@@ -195,31 +186,18 @@ def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
         pairs = [
             (system, *pair)
             for system in systems
-            for pair in _pairs(system, values["workload"], values["nemesis"], nodes)
+            for pair in subject(system).usual_runs(values["workload"], values["nemesis"], nodes)
         ]
-        return [
-            Plan(workload, nemeses, system=system, **dict(zip(tuning, tuned, strict=True)))
-            for tuned in itertools.product(*tuning.values())
-            for system, workload, nemeses in pairs
-        ]
+        made = []
+        for tuned in itertools.product(*tuning.values()):
+            for system, workload, nemeses in pairs:
+                fields = dict(zip(tuning, tuned, strict=True))
+                if workload != "txn" and "txn" in values["workload"]:
+                    fields.pop("consistency", None)
+                made.append(Plan(workload, nemeses, system=system, checks=checks, **fields))
+        return list(dict.fromkeys(made))
     except PlanError as error:
         raise pytest.UsageError(str(error)) from None
-
-
-def _pairs(
-    system: str, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
-) -> list[tuple[str, tuple[str, ...]]]:
-    """Return the pairs to run. Default nemeses that need more nodes are left out."""
-    from crosswind.harness.system import subject
-    from crosswind.nemesis import NEMESES
-
-    usual = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
-    if system != ORCHESTRATOR:
-        able = subject(system).workloads
-        first = [name for name in able if name in DEFAULT_WORKLOADS]
-        return list(itertools.product(workloads or first or able, nemeses or usual))
-    chosen = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or usual))
-    return chosen if workloads or nemeses else [*chosen, *DEFAULT_EXTRAS]
 
 
 def _values(config: pytest.Config, option: Option) -> list[Any]:
@@ -244,8 +222,3 @@ def _convert(option: Option, source: str, texts: Iterable[str]) -> Iterable[Any]
         except PlanError as error:
             raise PlanError(f"{source}={text}: {error}") from None
         yield from values if option.many else [tuple(values)]
-
-
-def draw_seed() -> int:
-    """Draw a seed that is short enough to type."""
-    return SystemRandom().randrange(1, 1_000_000)

@@ -14,15 +14,13 @@ import pytest
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
-from crosswind.clusters.orchestrator import object_store
-from crosswind.clusters.orchestrator.registry import CLUSTERS
-from crosswind.harness.errors import RehearsalError
+from crosswind.harness.defaults import draw_seed
+from crosswind.harness.errors import PlanError, RehearsalError
 from crosswind.harness.plan import Plan
 from crosswind.harness.plugin import MARK, failed_before, remember_failed
 from crosswind.harness.plugin.live import Board, Publisher
-from crosswind.harness.plugin.options import draw_seed, given, plans
+from crosswind.harness.plugin.options import given, plans
 from crosswind.harness.run import RUNS, Result, run_plan
-from crosswind.harness.system import supported
 from crosswind.reports.record import LATEST, RecordError
 from crosswind.reports.text import failure, run_table
 from crosswind.workloads.answers import ShapeError
@@ -91,7 +89,7 @@ class RunSession:
 
     def pytest_report_header(self) -> list[str]:
         seeds = dict.fromkeys(str(plan.seed) for plan in self.plans)
-        supports = dict.fromkeys(map(_supports, self.plans))
+        supports = dict.fromkeys(plan.subject.supports(plan) for plan in self.plans)
         return [f"crosswind: seed {', '.join(seeds)}; {'; '.join(supports)}"]
 
     @pytest.hookimpl(tryfirst=True)
@@ -152,26 +150,13 @@ def _temporary(config: pytest.Config) -> str:
     return made.name
 
 
-def _supports(plan: Plan) -> str:
-    """Say which faults the plan's system or cluster supports."""
-    if plan.subject is not None:
-        return f"{plan.subject.name} supports {', '.join(plan.subject.nemeses)}"
-    return f"cluster {plan.cluster} supports {', '.join(supported(CLUSTERS[plan.cluster]))}"
-
-
 def _check_clusters(chosen: Sequence[Plan]) -> None:
-    """Raises pytest.UsageError for a cluster that cannot run on this machine."""
-    for name in dict.fromkeys(plan.cluster for plan in chosen):
-        try:
-            CLUSTERS[name].check()
-        except ClusterError as error:
-            others = "" if name == "local" else "; --cluster=local needs no Docker"
-            raise pytest.UsageError(f"--cluster={name}: {error}{others}") from None
-    if any(plan.needs_store and plan.cluster == "local" for plan in chosen):
-        try:
-            object_store.program()
-        except ClusterError as error:
-            raise pytest.UsageError(str(error)) from None
+    """Raise pytest.UsageError for a cluster that cannot run on this machine."""
+    try:
+        for plan in {(plan.system, plan.cluster, plan.needs_store): plan for plan in chosen}.values():
+            plan.subject.check_machine(plan)
+    except PlanError as error:
+        raise pytest.UsageError(str(error)) from None
 
 
 class RunItem(pytest.Item):

@@ -18,8 +18,9 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
 from crosswind.harness import simulation
+from crosswind.harness.orchestrator import WORKERS_DEADLINE_S
 from crosswind.harness.plan import Plan
-from crosswind.harness.trial import WORKERS_DEADLINE_S, Progress, Trial
+from crosswind.harness.trial import Progress, Trial
 from crosswind.nemesis.nemesis import Step
 
 LEAST_OPERATIONS = 5

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import os
+import shutil
+import time
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.run import again
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.commands import pasteable
+from crosswind.harness.run import RUNS, Result, again
 from crosswind.harness.search.saved import Saved
-from crosswind.harness.search.shrink import Shown
+from crosswind.harness.search.shrink import CannotShrinkError, Shown, shrink
 
 # Real processes take other steps each time, so one run may miss what the next one shows.
 TRIES = 3
+LIMIT_S = 900.0
 
 
 @dataclass
@@ -30,3 +36,26 @@ class OnProcesses:
                 self.shown = result.directory
                 return Shown(kinds)
         return Shown(())
+
+
+def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
+    """Shrink with real runs, keep the smallest that shows the violation, and say what is left."""
+    with temporary() as scratch:
+        repeat = OnProcesses(Path(scratch))
+        shrunk = shrink(was, limit_s, repeat, time.monotonic)
+        assert repeat.shown is not None
+        RUNS.mkdir(parents=True, exist_ok=True)
+        kept = os.path.relpath(shutil.move(repeat.shown, RUNS / repeat.shown.name))
+    plan = shrunk.saved.plan
+    plan = replace(plan, schedule=kept) if shrunk.after else replace(plan, nemeses=("none",))
+    argument = f"schedule={kept!r}" if shrunk.after else "nemesis='none'"
+    line = pasteable(plan.command) if plan.loadable else f"crosswind.run(…, seed={plan.seed}, {argument})"
+    return f"{shrunk.told('s')}\n  run:    {kept}\n  again:  {line}"
+
+
+def shrink_result(result: Result) -> str:
+    """Shrink a run that has just failed, with the objects of its test; say what is left."""
+    try:
+        return shrink_on_processes(Saved(replace(result.plan, schedule=None), result.schedule, None, "", ()))
+    except CannotShrinkError as error:
+        return str(error)

@@ -10,11 +10,13 @@ from typing import Any
 
 from crosswind.clusters.orchestrator.simulation import knobs
 from crosswind.harness.errors import PlanError
+from crosswind.harness.own_checks import expect_loadable
 from crosswind.harness.plan import SIMULATOR, Plan, full_name
 from crosswind.harness.simulation import Tuning
 from crosswind.nemesis.schedule import Schedule, ScheduleError, from_json, to_json
 from crosswind.reports.record import RecordError
 from crosswind.reports.record import load as load_run
+from crosswind.system import ORCHESTRATOR
 
 FORMAT = "crosswind-replay"
 VERSION = 1
@@ -50,6 +52,7 @@ def of_run(path: Path, *, simulated: bool = True) -> Saved:
     """Read a run directory. Raises RecordError unless it holds a run of this version, and of the simulator
     unless others will do."""
     run = load_run(path)
+    expect_loadable(run)
     facts = run.history.facts
     said = {
         "plan": run.meta.get("plan"),
@@ -83,12 +86,14 @@ def _checked(said: Mapping[str, Any], where: str, *, simulated: bool = True) -> 
                 f" step; `pytest --schedule={Path(where).parent}` repeats its faults"
             )
         said = {**said, "tuning": {}, "trace_hash": ""}
+    elif plan.get("system", ORCHESTRATOR) != ORCHESTRATOR:
+        raise RecordError(f"{where}: the simulator runs only the orchestrator, not {plan['system']!r}")
     tuning, trace_hash, kinds = said.get("tuning"), said.get("trace_hash"), said.get("kinds")
     if not isinstance(tuning, dict) or not isinstance(trace_hash, str) or not isinstance(kinds, list):
         raise RecordError(f"{where}: no tuning or trace_hash; the run was probably interrupted")
     try:
         made = Plan.from_json({**plan, "schedule": None})  # its file may be gone, and is saved here
-        schedule = from_json(said.get("schedule"))
+        schedule = from_json(said.get("schedule"), known=made.faults())
         tuned = Tuning(knobs.from_json(tuning["knobs"]), bool(tuning.get("workers"))) if tuning else None
     except (PlanError, ScheduleError, knobs.KnobError) as error:
         raise RecordError(f"{where}: {error}") from None

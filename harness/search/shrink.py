@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
-from crosswind.harness.search.probe import probe
 from crosswind.harness.search.saved import Saved
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import pairs
@@ -39,6 +38,12 @@ class Shrunk:
     before: int
     after: int
 
+    def told(self, unit: str) -> str:
+        """Say what is left. unit: that of took_s"""
+        kind, took = self.saved.kinds[0], f"{self.tries} runs, {self.took_s:.1f} {unit}"
+        steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.word} {s.target}" for s in self.saved.schedule]
+        return "\n".join([f"{kind} needs {self.after} of {self.before} faults ({took})", *steps])
+
 
 @dataclass(frozen=True, slots=True)
 class Shown:
@@ -58,6 +63,8 @@ class CannotShrinkError(Exception):
 
 def simulated(one: Saved, kind: str | None) -> Shown:
     """Repeat a run of the simulator."""
+    from crosswind.harness.search.probe import probe  # with gRPC
+
     found = probe(one.plan, schedule=one.schedule, tuning=one.tuning)
     return Shown(tuple(finding.kind for finding in found.findings), f"{found.trace_hash:016x}")
 
@@ -141,7 +148,7 @@ class _Shrinking:
     def _end_sooner(self) -> None:
         """End the load soon after the last fault."""
         faults = pairs(self._best.schedule)
-        names = tuple(dict.fromkeys(inject.nemesis for inject, _ in faults)) or ("none",)
+        names = self._best.plan.nemeses_of(self._best.schedule)
         plan = replace(self._best.plan, nemeses=names)
         over_s = max((heal.at_s for _, heal in faults), default=0.0)
         for calm_s in (1.0, 3.0):
@@ -176,7 +183,7 @@ def _schedule(faults: Sequence[Fault]) -> Schedule:
 
 
 def _is_noise(fault: Fault) -> bool:
-    return isinstance(NEMESES[fault[0].nemesis], PacketNemesis)
+    return isinstance(NEMESES.get(fault[0].nemesis), PacketNemesis)
 
 
 def _without_a_piece(faults: Sequence[Fault], pieces: int) -> Iterator[list[Fault]]:

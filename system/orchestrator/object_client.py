@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from dataclasses import dataclass
 from functools import partial
 from random import Random
-from typing import ClassVar
 
 from crosswind.system.orchestrator.attempt import (
     AttemptRefusedError,
@@ -16,56 +14,31 @@ from crosswind.system.orchestrator.attempt import (
     Course,
 )
 from crosswind.system.orchestrator.client import Refused, Unresolved
-from crosswind.system.orchestrator.object_content import content, md5
+from crosswind.system.orchestrator.object_requests import (
+    GetObject,
+    ObjectAnswer,
+    ObjectRequest,
+    PutObject,
+    ReplaceObject,
+    expected_etag,
+)
 from crosswind.system.orchestrator.pb import worker_pb2, worker_pb2_grpc
 from crosswind.system.orchestrator.tls import Tls, connect
+
+__all__ = [
+    "BUCKET",
+    "GetObject",
+    "ObjectAnswer",
+    "ObjectClient",
+    "ObjectRequest",
+    "PutObject",
+    "ReplaceObject",
+    "expected_etag",
+]
 
 BUCKET = "pipeline-data"
 # The time limit of one submit is as many attempts long.
 ATTEMPTS = 2
-
-
-@dataclass(frozen=True, slots=True)
-class PutObject:
-    """Put content(number, size_bytes) unconditionally."""
-
-    key: str
-    number: int
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class ReplaceObject:
-    """Put content(number, size_bytes) if the object's ETag is `expected`, or if there is no object (None)."""
-
-    key: str
-    expected: str | None
-    number: int
-    size_bytes: int
-
-
-@dataclass(frozen=True, slots=True)
-class GetObject:
-    key: str
-
-
-ObjectRequest = PutObject | ReplaceObject | GetObject
-
-
-@dataclass(frozen=True, slots=True)
-class ObjectAnswer:
-    """The answer to a request.
-
-    etag:  the object's ETag from the store, without quotes; None if there is no such object, or if the ETag
-           was not the expected one, so that nothing was put
-    md5:   the checksum of the body that the worker read, for a GetObject
-    index: always None, since no log orders operations on objects
-    """
-
-    node: str
-    etag: str | None = None
-    md5: str | None = None
-    index: ClassVar[None] = None
 
 
 class ObjectClient:
@@ -150,11 +123,6 @@ class ObjectClient:
             expected = request.expected
             arguments |= {"if_none_match": "*"} if expected is None else {"if_match": f'"{expected}"'}
         return worker_pb2.RunTaskRequest(cluster_id=self._cluster_id, task="put-object", arguments=arguments)
-
-
-def expected_etag(request: PutObject | ReplaceObject) -> str:
-    """Return the ETag that a correct store gives the object."""
-    return md5(content(request.number, request.size_bytes))
 
 
 def _answer(worker: str, result: Mapping[str, str]) -> ObjectAnswer:

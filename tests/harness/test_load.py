@@ -106,8 +106,12 @@ def test_a_bug_of_ours_leaves_no_operation_without_an_end() -> None:
         drive(broken)
 
 
+def sites(role):
+    return Plan("append", ("none",), 1).subject.clients(Place()).sites(role)
+
+
 def test_slots_mix_places_pins_and_retries() -> None:
-    slots = [Slot.of(number, Place(), "control-plane") for number in range(12)]
+    slots = [Slot.of(number, sites(""), "") for number in range(12)]
     assert [slot.site for slot in slots[:3]] == ["client-aws", "client-gcp", "client-azure"]
     assert [slot.retry for slot in slots] == [True, False] * 6
     assert [slot.pinned is not None for slot in slots] == [False, False, True, True] * 3
@@ -118,10 +122,10 @@ def test_slots_mix_places_pins_and_retries() -> None:
 
 
 def test_slots_of_workers_are_pinned_to_workers() -> None:
-    slots = [Slot.of(number, Place(), "workers") for number in range(12)]
+    slots = [Slot.of(number, sites("worker"), "worker") for number in range(12)]
     assert {slot.pinned for slot in slots} == {None, "worker-aws-1", "worker-gcp-1", "worker-azure-1"}
     assert all(slot.pinned in (None, slot.site.replace("client", "worker") + "-1") for slot in slots)
-    assert {slot.service for slot in slots} == {"workers"}
+    assert {slot.role for slot in slots} == {"worker"}
 
 
 def test_where_workers_carry_the_load_the_control_plane_still_has_commands(

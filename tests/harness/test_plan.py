@@ -41,7 +41,7 @@ def test_which_clusters_can_is_said_from_the_registry(monkeypatch: pytest.Monkey
 
     local = CLUSTERS["local"]
     monkeypatch.setattr(
-        "crosswind.harness.plan.CLUSTERS",
+        "crosswind.harness.orchestrator.CLUSTERS",
         {"local": local, "a": made(frozenset({"lose"})), "b": made(frozenset({"rate", "lose"}))},
     )
     with pytest.raises(PlanError, match=r"clusters that support it: a, b$"):

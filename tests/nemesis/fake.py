@@ -40,7 +40,8 @@ class FakeCluster:
         self.nodes = tuple(nodes)
         self.workers = tuple(workers)
         self.services: tuple[str, ...] = SERVICES
-        self.homes = {"minio": "aws"}
+        self.roles = dict.fromkeys(nodes, "node")
+        self.zones = {"minio": "aws"} | {name: name.split("-")[1] for name in (*nodes, *workers)}
         self.capabilities = frozenset(CAPABILITIES)
         self.leads: str | None = self.nodes[0]
         self.calls: list[tuple[Any, ...]] = []

@@ -34,8 +34,7 @@ ALL = [name for name, workload in WORKLOADS.items() if not workload.needs]
 async def carried_out(plans: Sequence[Plan], folder: Path, length_s: float) -> dict[str, History]:
     """Return the history of each plan's workload, without faults."""
     system = subject(plans[0].system)
-    names = system.names(plans[0].nodes)
-    cluster: Any = system.cluster(system.system, 1, names, data_dir=folder)
+    cluster: Any = system.cluster(plans[0], folder)
 
     async def one(plan: Plan) -> History:
         recorder, stop = Recorder(), asyncio.Event()

@@ -1,0 +1,1 @@
+"""Users' own checks: the history as they see it, and verdicts from their asserts."""

@@ -1,0 +1,163 @@
+"""The history as a user's own check sees it: a list of operations, each with its argument and its result."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from reprlib import repr as brief
+from typing import Any
+
+from crosswind.checkers.history import NEMESIS, Call, FaultWindow, History, Op, Value
+from crosswind.checkers.judging import OPTIONS, judge
+from crosswind.checkers.verdict import Verdict
+from crosswind.checkers.words import NS_PER_S
+
+# Operations of our models whose completion holds their result. That of the others repeats their argument.
+_READS = ("read", "get", "dequeue", "drain", "pop", "generate", "txn")
+# Operations that had no effect if they return False.
+_CONDITIONAL = ("cas", "acquire", "transfer")
+
+
+def completion_value(value: Value, result: Value) -> Value:
+    """Return how an own workload's history records an operation that succeeded."""
+    return result if value is None else value if result is None else [value, result]
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class Operation:
+    """One call of a client's method.
+
+    index:  its number in the report
+    f:      the method's name; value: its argument, or a list of them; result: what it returned
+    type:   "ok" (it happened), "fail" (it did not) or "info" (it may have)
+    start_s, end_s: seconds since the first operation; an "info" never ends
+    """
+
+    index: int
+    f: str
+    value: Value
+    result: Value
+    type: str
+    error: str | None
+    node: str | None
+    process: object
+    start_s: float
+    end_s: float
+
+    def __repr__(self) -> str:
+        call = f"#{self.index} {self.f}({'' if self.value is None else brief(self.value)})"
+        return f"{call} -> {brief(self.result)}" if self.type == "ok" else f"{call}: {self.type}"
+
+
+class Operations:
+    """The operations of a run, in the order in which they began.
+
+    seen:     whether the check has been given any operation
+    missing:  why the check could not see what it asked for
+    verdicts: those of the models that the check has applied
+    """
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        self.seen = False
+        self.missing: list[str] = []
+        self.verdicts: list[Verdict] = []
+        self.every = [self._operation(call) for call in history.calls()]
+
+    def __iter__(self) -> Iterator[Operation]:
+        return iter(self.all())
+
+    def __len__(self) -> int:
+        return len(self.all())
+
+    def __getitem__(self, at: int) -> Operation:
+        return self.all()[at]
+
+    def all(self, *names: str) -> list[Operation]:
+        """Return the operations with these names, or all, whatever their outcome."""
+        found = [op for op in self.every if not names or op.f in names]
+        for name in sorted(set(names) - {op.f for op in found}):
+            known = ", ".join(sorted({op.f for op in self.every})) or "none"
+            self.missing.append(f"the run has no operation {name!r}; it has: {known}")
+        self.seen |= bool(found)
+        return found
+
+    def ok(self, *names: str) -> list[Operation]:
+        """Return the operations that happened."""
+        return [op for op in self.all(*names) if op.type == "ok"]
+
+    def failed(self, *names: str) -> list[Operation]:
+        """Return the operations that did not happen."""
+        return [op for op in self.all(*names) if op.type == "fail"]
+
+    def unknown(self, *names: str) -> list[Operation]:
+        """Return the operations that may or may not have happened."""
+        return [op for op in self.all(*names) if op.type == "info"]
+
+    def final(self, *names: str) -> list[Operation]:
+        """Return the final reads that were answered. Each is made at every node that serves."""
+        facts = self._history.facts
+        marked = facts.get("final_reads", {}).get("ops")
+        if marked is None:
+            since_ns = facts.get("phases", {}).get("final", float("inf"))
+            marked = [op.index for op in self._history.ops if op.time_ns >= since_ns]
+        indices = set(marked)
+        found = [op for op in self.ok(*names) if op.index in indices]
+        if not found:
+            self.missing.append("it asks for final reads, but none was answered")
+        return found
+
+    def faults(self) -> list[FaultWindow]:
+        return list(self._history.faults())
+
+    def expect(self, model: str, **names: Any) -> None:
+        """Judge the operations by one of our models, such as expect("set-full", add="pay", read="charges").
+
+        names: {the model's operation: the client's method}, and options of the model. Without the former, all
+               operations count under their own names
+        """
+        options = {name: names.pop(name) for name in (*OPTIONS, "delivery") if name in names}
+        renamed = {method: f for f, method in names.items()}
+        chosen = {op.index: op for op in self.all(*renamed)}
+        ops = [op for op in self._history.ops if op.process == NEMESIS]
+        for call in self._history.calls():
+            if call.invoke.index in chosen:
+                ops += self._for_model(call, chosen[call.invoke.index], renamed)
+        ops.sort(key=lambda op: op.index)
+        self.verdicts.append(judge(replace(self._history, ops=ops), model, **options))
+
+    def _for_model(self, call: Call, op: Operation, renamed: Mapping[str, str]) -> list[Op]:
+        f, asked, answered, kind = renamed.get(op.f, op.f), op.value, op.result, call.type
+        if self._history.facts.get("own_workload"):
+            if f == "cas" and isinstance(asked, list) and len(asked) == 3:
+                asked = [asked[0], asked[1:]]
+            if f not in _READS:
+                answered = asked
+            elif asked is not None and f != "txn":
+                asked, answered = [asked, None], [asked, answered]
+            if f in _CONDITIONAL and op.result is False:
+                kind = "fail"
+        invoke = replace(call.invoke, f=f, value=asked)
+        if call.completion is None:
+            return [invoke]
+        return [invoke, replace(call.completion, f=f, type=kind, value=answered if kind == "ok" else asked)]
+
+    def _operation(self, call: Call) -> Operation:
+        invoke, end, zero_ns = call.invoke, call.completion or call.invoke, self._history.ops[0].time_ns
+        result = end.value if call.type == "ok" else None
+        if self._history.facts.get("own_workload") and call.type == "ok" and invoke.value is not None:
+            result = None if result == invoke.value else end.value[1]
+        start_s = (invoke.time_ns - zero_ns) / NS_PER_S
+        end_s = float("inf") if call.type == "info" else (end.time_ns - zero_ns) / NS_PER_S
+        return Operation(
+            invoke.index,
+            invoke.f,
+            invoke.value,
+            result,
+            call.type,
+            end.error,
+            end.node,
+            invoke.process,
+            start_s,
+            end_s,
+        )

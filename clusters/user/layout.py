@@ -1,0 +1,128 @@
+"""The nodes of a user's system: their names, roles and ports, and which of them clients talk to."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+
+# The role of all nodes of a system that names no roles.
+NODE = "node"
+MOST_OF_A_ROLE, MOST_NODES = 9, 32
+# Placeholders of commands, and the test's own end of a link.
+RESERVED = ("client", "listen", "address", "name", "directory", "python", "here")
+
+
+@dataclass(frozen=True, slots=True)
+class Layout:
+    """The nodes of one cluster.
+
+    roles:  {node: its role}, in the order of their start
+    ports:  {node: {name: number}}
+    served: the nodes that clients talk to
+    equal:  whether all nodes are replicas of each other, whatever their roles are called
+    """
+
+    roles: Mapping[str, str]
+    ports: Mapping[str, Mapping[str, int]]
+    served: tuple[str, ...]
+    equal: bool
+
+    @classmethod
+    def of_roles(cls, system: Any) -> Layout:
+        """Lay out a system whose `roles` each say how to start their nodes. Raises ClusterError."""
+        if not isinstance(system.roles, Mapping) or not system.roles:
+            raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")
+        roles, ports = {}, {}
+        for role, part in system.roles.items():
+            for node in _names(role, part):
+                if node in roles or (node != role and node in system.roles):
+                    raise ClusterError(f"two roles have a node {node}; give one of them another name")
+                roles[node], ports[node] = role, _ports(getattr(part, "ports", {}), f"ports of role {role}")
+        if len(roles) > MOST_NODES:
+            raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are possible")
+        return cls(roles, ports, _served(system, roles, ports), equal=len(system.roles) == 1)
+
+    @classmethod
+    def of_nodes(cls, system: Any, nodes: Sequence[str], services: Mapping[str, str] | None = None) -> Layout:
+        """Lay out nodes that have their names. `roles` may group them, and `ports` may differ by role.
+
+        services: {node: its role, unless `roles` gives it another}
+        """
+        roles = {node: (services or {}).get(node, NODE) for node in nodes}
+        groups = {} if hasattr(system, "start") else getattr(system, "roles", {})
+        for role, members in groups.items():
+            if not isinstance(members, (tuple, list)) or not set(members) <= set(nodes):
+                raise ClusterError(
+                    f"roles[{role!r}] is {members!r}; expected a tuple of some of {', '.join(nodes)}"
+                )
+            roles |= dict.fromkeys(members, role)
+        given, places = getattr(system, "ports", None), getattr(system, "nodes", None)
+        if isinstance(places, dict) and places and all(isinstance(at, dict) for at in places.values()):
+            ports = {node: dict.fromkeys(places[node], 0) for node in nodes}  # each node has its own numbers
+        elif isinstance(given, dict) and given and all(isinstance(of, dict) for of in given.values()):
+            _expect_roles("ports", list(given), roles)
+            ports = {node: _ports(given.get(role, {}), f"ports[{role!r}]") for node, role in roles.items()}
+        else:
+            ports = dict.fromkeys(nodes, _ports(given or None, "ports"))
+        names_clients = len(set(roles.values())) > 1 and hasattr(system, "clients")
+        equal = not groups and not names_clients and all(of == ports[nodes[0]] for of in ports.values())
+        return cls(roles, ports, tuple(nodes) if equal else _served(system, roles, ports), equal)
+
+
+def parts_of(system: Any) -> Mapping[str, Any]:
+    """Return {role: the class or object that starts its nodes}; {} unless the system is made of such roles."""
+    made_of_roles = not any(hasattr(system, way) for way in ("start", "compose", "nodes"))
+    roles = getattr(system, "roles", None)
+    return roles if made_of_roles and isinstance(roles, Mapping) else {}
+
+
+def has_leaders(system: Any) -> bool:
+    return any(hasattr(part, "leads") for part in (system, *parts_of(system).values()))
+
+
+def _names(role: object, part: Any) -> list[str]:
+    if (
+        not isinstance(role, str)
+        or not re.fullmatch(r"[A-Za-z][\w-]{0,40}", role, re.ASCII)
+        or role in RESERVED
+    ):
+        raise ClusterError(
+            f"a role is called {role!r}; use letters, digits, - and _, but not {', '.join(RESERVED)}"
+        )
+    if not hasattr(part, "start"):
+        raise ClusterError(
+            f"role {role} is {part!r}; expected crosswind.Program(…), or an object with `start`"
+        )
+    count = getattr(part, "count", 1)
+    if type(count) is not int or not 1 <= count <= MOST_OF_A_ROLE:
+        raise ClusterError(f"count of role {role} is {count!r}; expected a number from 1 to {MOST_OF_A_ROLE}")
+    return [role] if count == 1 else [f"{role}-{number}" for number in range(1, count + 1)]
+
+
+def _ports(ports: object, what: str) -> dict[str, int]:
+    if not isinstance(ports, dict) or not all(
+        isinstance(port, int) and 0 < port < 2**16 for port in ports.values()
+    ):
+        raise ClusterError(f"{what} is {ports!r}; expected names and numbers, such as {{'http': 8080}}")
+    return ports
+
+
+def _served(system: Any, roles: Mapping[str, str], ports: Mapping[str, Mapping[str, int]]) -> tuple[str, ...]:
+    """Return the nodes of the roles in `clients`; by default those of the last role that has a port."""
+    last = ([role for node, role in roles.items() if ports[node]] or list(roles.values()))[-1]
+    named = getattr(system, "clients", last)
+    names = list(named) if isinstance(named, (tuple, list)) and named else [named]
+    _expect_roles("clients", names, roles)
+    return tuple(node for node, role in roles.items() if role in names)
+
+
+def _expect_roles(what: str, names: Sequence[object], roles: Mapping[str, str]) -> None:
+    for name in names:
+        if name not in roles.values():
+            raise ClusterError(
+                f"{what} names {name!r}; the roles are {', '.join(dict.fromkeys(roles.values()))}"
+            )

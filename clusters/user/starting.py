@@ -1,0 +1,67 @@
+"""One start of a local node: its command, and what it has written since."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+import shutil
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.system.interface import Start
+
+LOGS = ("stdout.log", "stderr.log")
+# The user `nobody`. Some servers look their user up, so /etc/passwd must know it.
+NOT_ROOT = ("unshare", "--map-user=65534", "--map-group=65534", "--")
+
+
+def checked(said: object, node: str) -> Start:
+    """Return what `start` has returned as a Start. Raises ClusterError."""
+    command = said.command if isinstance(said, Start) else said
+    if isinstance(command, str) or not isinstance(command, Iterable) or not command:
+        raise ClusterError(
+            f"`start` gave {command!r:.60} for {node}; expected a list: the program and its arguments"
+        )
+    return said if isinstance(said, Start) else Start(list(command))
+
+
+def command_of(how: Start, *, first: bool) -> list[str]:
+    """Return the whole command. The setup is a part of it, so it has the node's user, disk and logs."""
+    command = [str(word) for word in how.command]
+    if first and how.setup:
+        setup = shlex.split(how.setup) if isinstance(how.setup, str) else map(str, how.setup)
+        command = ["sh", "-c", f'{shlex.join(setup)} && exec "$@"', "setup", *command]
+    if how.root or os.geteuid() != 0:
+        return command
+    if shutil.which("unshare") is None:
+        raise ClusterError(
+            "root=False needs `unshare`; install util-linux, or run the test as an ordinary user"
+        )
+    return [*NOT_ROOT, *command]
+
+
+class Output:
+    """The logs of a node, which all its starts append to."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+        self.begin({})
+
+    def begin(self, sizes: Mapping[str, int]) -> None:
+        """Look only at what follows these sizes."""
+        self._read, self._shown = dict(sizes), False
+
+    def sizes(self) -> dict[str, int]:
+        return {log: path.stat().st_size for log in LOGS if (path := self._directory / log).exists()}
+
+    def shows(self, text: str) -> bool:
+        """Return whether the current start has written the text."""
+        wanted = text.encode()
+        for log in () if self._shown else LOGS:
+            with contextlib.suppress(FileNotFoundError), (self._directory / log).open("rb") as file:
+                at = file.seek(self._read.get(log, 0))
+                self._shown |= wanted in file.read()
+                self._read[log] = max(at, file.tell() - len(wanted))
+        return self._shown

@@ -1,0 +1,42 @@
+"""The defaults of a run. Every start of pytest imports this file, so it imports nothing heavy."""
+
+from __future__ import annotations
+
+import os
+from random import SystemRandom
+
+from crosswind.harness.errors import PlanError
+
+TIME_LIMIT_S = 12.0
+RATE = 80.0
+CONCURRENCY = 12
+NODES = 3
+DEFAULT_WORKLOADS = ("append", "register")
+DEFAULT_NEMESES = ("partition", "pause", "kill", "latency")
+SEED_VARIABLE = "CROSSWIND_SEED"
+
+# The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.
+FLAGS: dict[str, str] = {}
+# What the plugin tells tests that start runs themselves: "seed" as the options give it, and "test", the current one.
+SESSION: dict[str, str] = {}
+
+
+def flag(name: str) -> str:
+    """Return the flag of an option, as this project spells it."""
+    return FLAGS.get(name, f"--{name}")
+
+
+def draw_seed() -> int:
+    """Draw a seed that is short enough to type."""
+    return SystemRandom().randrange(1, 1_000_000)
+
+
+def seed_of_test() -> int:
+    """Return the seed of --seed or CROSSWIND_SEED, or else a drawn one. Raises PlanError."""
+    text = SESSION.get("seed") or os.environ.get(SEED_VARIABLE, "")
+    if not text.strip():
+        return draw_seed()
+    first = text.replace(",", " ").split()[:1]
+    if not first or not first[0].isdecimal():
+        raise PlanError(f"{flag('seed')}={text}: expected a whole number")
+    return int(first[0])

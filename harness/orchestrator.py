@@ -1,0 +1,283 @@
+"""The orchestrator as a system under test (harness/protocols.py): on local processes, in containers, or simulated."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.clusters.orchestrator import object_store, sites
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.harness import simulation
+from crosswind.harness.clock import Clock, now_s
+from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS
+from crosswind.harness.errors import PlanError, known
+from crosswind.harness.injector import DONE_WITHIN_S
+from crosswind.harness.load import Load
+from crosswind.harness.plan import SIMULATOR, Plan
+from crosswind.harness.protocols import Client, Cluster, Slot, System
+from crosswind.harness.trial import RECOVERY_DEADLINE_S, Trial
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.nemesis import Facts, Nemesis, Step
+from crosswind.nemesis.schedule import lacking, offers
+from crosswind.system.loading import is_own
+from crosswind.system.orchestrator.client import Service
+from crosswind.system.orchestrator.mutants import MUTANTS, MutantError, resolve
+from crosswind.system.orchestrator.operations import Carrier, Operations
+from crosswind.workloads import WORKLOADS
+from crosswind.workloads.workload import Workload
+
+# What `pytest -m nemesis` runs besides every default workload under every default nemesis.
+DEFAULT_EXTRAS = (("append", ("workers",)),)
+LEADER_DEADLINE_S = 15.0
+WORKERS_DEADLINE_S = 20.0
+FINAL_READS_DEADLINE_S = 20.0
+SETTLE_DEADLINE_S = 10.0
+LAST_COMMANDS = 3
+# A follower is given 500 ms to apply a command: one that is younger when the run ends cannot be judged.
+APPLIED_WITHIN_S = 0.6
+
+
+class Clouds(Cluster, Protocol):
+    """A cluster of the orchestrator."""
+
+    @property
+    def client_sites(self) -> tuple[str, ...]: ...
+    def addresses(self, site: str) -> Mapping[str, str]: ...
+    def worker_addresses(self, site: str) -> Mapping[str, str]: ...
+    def client(
+        self, site: str, *, client_id: str, pinned: str | None, retry: bool, service: Service
+    ) -> Carrier: ...
+
+
+class Orchestrator(System[Clouds]):
+    pace = 1.0
+    least_time_s = 0.0
+    step_s = DONE_WITHIN_S
+
+    def __init__(self, word: str) -> None: ...
+
+    def where(self, plan: Plan) -> str:
+        return plan.cluster
+
+    def supports(self, plan: Plan) -> str:
+        return f"cluster {plan.cluster} supports {', '.join(supported(plan.cluster))}"
+
+    def usual_runs(
+        self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
+    ) -> list[tuple[str, tuple[str, ...]]]:
+        usual = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
+        chosen = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or usual))
+        return chosen if workloads or nemeses else [*chosen, *DEFAULT_EXTRAS]
+
+    def roles(self, plan: Plan) -> Mapping[str, str]:
+        known("cluster", plan.cluster, CLUSTERS)
+        counts = CLUSTERS[plan.cluster].node_counts
+        if plan.nodes not in counts:
+            raise PlanError(
+                f"--nodes={plan.nodes} --cluster={plan.cluster}: its control plane has "
+                f"{' or '.join(map(str, counts))} nodes"
+            )
+        return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
+
+    def check(self, plan: Plan) -> None:
+        for word in filter(is_own, (plan.workload, *plan.nemeses)):
+            raise PlanError(
+                f"{word}: your own workloads and faults need your own system; add --system=FILE.py"
+            )
+        if plan.mutant is not None:
+            _check_mutant(plan.mutant, plan.cluster)
+        if plan.attach:
+            _check_attach(plan)
+        _check_workload(plan.workload, plan.cluster)
+        for name, nemesis in plan.faults().items():
+            if plan.nodes < nemesis.min_nodes:
+                raise PlanError(
+                    f"--nemesis={name} --nodes={plan.nodes}: {name} needs at least {nemesis.min_nodes} nodes"
+                )
+            _check_cluster(name, plan.cluster)
+        plan.check_faults(getattr(CLUSTERS[plan.cluster], "check_disks", lambda: None))
+
+    def check_machine(self, plan: Plan) -> None:
+        try:
+            CLUSTERS[plan.cluster].check()
+        except ClusterError as error:
+            others = "" if plan.cluster == "local" else "; --cluster=local needs no Docker"
+            raise PlanError(f"--cluster={plan.cluster}: {error}{others}") from None
+        if plan.needs_store and plan.cluster == "local":
+            try:
+                object_store.program()
+            except ClusterError as error:
+                raise PlanError(str(error)) from None
+
+    def workload(self, word: str, keys: int | None) -> Workload:
+        return WORKLOADS[word](keys)
+
+    def nemesis(self, name: str) -> Nemesis:
+        return NEMESES[name]
+
+    def adapt(self, step: Step, cluster: Clouds) -> Step:
+        return step
+
+    def clock(self, plan: Plan) -> Clock:
+        return CLUSTERS[plan.cluster].clock()
+
+    def cluster(self, plan: Plan, scratch: Path) -> Clouds:
+        more: Facts = {"attach": True} if plan.attach else {"disks": True} if plan.needs_disks else {}
+        return CLUSTERS[plan.cluster](
+            plan.seed, nodes=plan.nodes, data_dir=scratch, mutant=plan.mutant, store=plan.needs_store, **more
+        )
+
+    def facts(self, cluster: Clouds) -> Facts:
+        return {}
+
+    def clients(self, cluster: Clouds) -> _Clients:
+        return _Clients(cluster)
+
+    def phases(self, trial: Trial, cluster: Clouds, load: Load) -> _Phases:
+        return _Phases(trial, load)
+
+    def execute(self, trial: Trial, logs: Path, tuning: Any) -> None:
+        if not isinstance(trial.clock, VirtualClock):
+            trial.run_on_this_host(logs)
+            return
+        tuning = tuning or simulation.tuning(trial.plan)
+        cluster = simulation.cluster_of(trial.plan, trial.clock, tuning, keeps_events=True)
+        try:
+            simulation.run_in_simulator(trial, cluster, logs)
+        finally:
+            trial.facts |= simulation.facts(cluster, tuning)
+
+    def mistake(self, crash: BaseException) -> None:
+        return None
+
+
+def supported(cluster: str) -> list[str]:
+    """Return the nemeses that one of the orchestrator's clusters supports."""
+    return [name for name, nemesis in NEMESES.items() if not lacking(nemesis, CLUSTERS[cluster].capabilities)]
+
+
+class _Clients:
+    has_sessions = True
+
+    def __init__(self, cluster: Clouds) -> None:
+        self._cluster = cluster
+
+    def sites(self, role: str) -> dict[str, str | None]:
+        nodes = self._cluster.worker_addresses if role else self._cluster.addresses
+        return {
+            site: next((node for node in nodes(site) if sites.cloud(node) == sites.cloud(site)), None)
+            for site in self._cluster.client_sites
+        }
+
+    def make(self, slot: Slot, process: int) -> Client:
+        service: Service = "workers" if slot.role else "control-plane"
+        return Operations(
+            self._cluster.client(
+                slot.site, client_id=f"p{process}", pinned=slot.pinned, retry=slot.retry, service=service
+            )
+        )
+
+
+class _Phases:
+    """Needs no roll call: the nodes' event logs show whether each has caught up."""
+
+    def __init__(self, trial: Trial, load: Load) -> None:
+        assert trial.watch is not None
+        self._trial, self._facts, self._watch, self._load = trial, trial.facts, trial.watch, load
+
+    async def begin(self) -> None:
+        await _until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S)
+        await _until(self._workers_online, WORKERS_DEADLINE_S)
+
+    async def after_step(self) -> None: ...
+
+    async def end(self, *, recovered: bool) -> None:
+        """Send some commands, with time to see every follower apply them, and read everything once more."""
+        if not recovered:
+            return
+        self._facts["workers_online"] = await _until(self._workers_online, WORKERS_DEADLINE_S)
+        self._trial.enter("recovered")
+        for _ in range(LAST_COMMANDS):
+            # Twice, so that every run shows whether what is sent again takes effect again.
+            await self._load.command(RECOVERY_DEADLINE_S, ask_twice=True)
+        applied_s = now_s() + APPLIED_WITHIN_S
+        self._trial.enter("final")
+        wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
+        self._facts["final_reads"] = {"wanted": wanted, "answered": answered}
+        self._facts["settled"] = await _until(self._settled, SETTLE_DEADLINE_S)
+        await asyncio.sleep(max(0.0, applied_s - now_s()))
+        await self._watch.ask_for_workers()
+
+    def _workers_online(self) -> bool:
+        """Return whether the leader has called all workers online since this phase began."""
+        states = self._watch.worker_states
+        if not states or states[-1]["time_ns"] < max(self._facts["phases"].values()):
+            return not self._facts["workers"]
+        return all(states[-1]["workers"].get(worker) == "online" for worker in self._facts["workers"])
+
+    def _settled(self) -> bool:
+        """Return whether every node answers, and has applied what any of them has committed."""
+        said = self._watch.status.values()
+        if len(said) < len(self._facts["nodes"]):
+            return False
+        return min(int(one["applied_index"]) for one in said) >= max(int(one["commit_index"]) for one in said)
+
+
+async def _until(condition: Callable[[], bool], within_s: float) -> bool:
+    """Wait for a condition; return whether it came in time. The checkers judge what did not."""
+    deadline_s = now_s() + within_s
+    while not condition() and now_s() < deadline_s:
+        await asyncio.sleep(0.05)
+    return condition()
+
+
+def _check_attach(plan: Plan) -> None:
+    if plan.cluster != "docker":
+        raise PlanError(f"--attach --cluster={plan.cluster}: only the docker cluster can be attached to")
+    if plan.mutant is not None:
+        raise PlanError(f"--attach --mutant={plan.mutant}: a cluster that is up has no bug planted")
+    if plan.needs_disks:
+        raise PlanError(
+            f"--attach --nemesis={','.join(plan.nemeses)}: a cluster that is up has ordinary disks"
+        )
+
+
+def _check_workload(workload: str, cluster: str) -> None:
+    if missing := sorted(WORKLOADS[workload].methods - set(dir(Operations))):
+        able = [name for name, other in WORKLOADS.items() if other.methods <= set(dir(Operations))]
+        raise PlanError(
+            f"--workload={workload}: the orchestrator has no {', '.join(missing)}; it supports: {', '.join(able)}"
+        )
+    if missing := sorted(WORKLOADS[workload].needs - CLUSTERS[cluster].capabilities):
+        raise PlanError(
+            f"--workload={workload} --cluster={cluster}: {workload} needs a cluster that {offers(missing)};"
+            f" {cluster} does not"
+        )
+
+
+def _check_mutant(mutant: str, cluster: str) -> None:
+    try:
+        planted = resolve(mutant)
+    except MutantError as error:
+        raise PlanError(f"--mutant={mutant}: {error}") from None
+    if planted is None:
+        known("mutant", mutant, MUTANTS)
+    elif planted.only_simulated and cluster != SIMULATOR:
+        raise PlanError(
+            f"--mutant={mutant} --cluster={cluster}: only simulated nodes can have this bug; add --cluster=simulator"
+        )
+
+
+def _check_cluster(nemesis: str, cluster: str) -> None:
+    able = CLUSTERS[cluster].capabilities
+    if missing := lacking(NEMESES[nemesis], able):
+        others = [name for name in CLUSTERS if nemesis in supported(name)]
+        raise PlanError(
+            f"--nemesis={nemesis} --cluster={cluster}: {nemesis} needs a cluster that {offers(missing)};"
+            f" {cluster} {offers(sorted(able))}; clusters that support it: {', '.join(others) or 'none'}"
+        )

@@ -1,0 +1,127 @@
+"""Adapts a user's own fault, so that it gets a schedule, a seed and a proof as ours do."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable, Mapping
+from random import Random
+from typing import Any, Literal, Protocol
+
+from crosswind.nemesis.bursts import PICK, bursts, draw_pick, steps
+from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import Choices, Cluster, Evidence, Range, Setting, Step
+from crosswind.nemesis.targets import POLL_S, choose_nodes
+
+METHODS = ("inject", "heal", "proof")
+ARGUMENTS = ("node", "nodes", "rng")
+# How long a fault may take to show or to go, and how long one of its methods may take.
+EFFECT_S = 5.0
+CALL_S = 60.0
+
+
+class CanRunUserCode(Cluster, Protocol):
+    def node(self, name: str) -> object:
+        """Return a node as users' code sees it."""
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a user's function, which may block or be async."""
+
+
+class OwnFault:
+    """A user's object as a nemesis. Its methods take any of `node`, `nodes` and `rng`, by these names.
+
+    inject: begins the fault. Without `proof`, what it returns is the proof
+    heal:   ends it; optional
+    proof:  returns something true while the fault is in force, and something false after `heal`; optional
+    """
+
+    needs = frozenset({"user-code"})
+    target_needs: Mapping[str, frozenset[str]] = {}
+    on: Literal["nodes"] = "nodes"
+    min_nodes = 1
+    min_time_s = 3.0
+    options: Mapping[str, Choices] = {"pick": PICK, "seed": Range(0, 2**32)}
+    checkers: tuple[str, ...] = ()
+
+    def __init__(self, name: str, own: Any) -> None:
+        """Raise TypeError for a method that takes something else."""
+        self.name, self._own = name, own
+        self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
+        self.targets = ("one" if any("node" in takes for takes in self._takes.values()) else "all",)
+
+    def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
+        windows = bursts(rng, setting.time_limit_s)
+        targets = self.targets * len(windows)
+        return steps(
+            self.name, first, windows, targets, lambda: {"pick": draw_pick(rng), "seed": rng.randrange(2**32)}
+        )
+
+    async def inject(self, cluster: CanRunUserCode, step: Step) -> Evidence:
+        chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
+        if not chosen.nodes:
+            return no_target(step.target, chosen.note)
+        injected, node = in_force(cluster).injected, chosen.nodes[0]
+        injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
+        shown = await self._call("inject", cluster, step, node)
+        lacking = f"`inject` returned {shown!r}; return what shows its effect, or add a method `proof`"
+        if "proof" in self._takes:
+            shown = await self._proof(cluster, step, node, wanted=True)
+            lacking = f"`proof` was not true within {EFFECT_S:g} s"
+        said = "`proof` was true" if shown is True else str(shown)[:200]
+        evidence = conclude(chosen.nodes, {"proof": said}, [] if shown else [lacking], said)
+        injected[step.number] = evidence
+        return evidence
+
+    async def heal(self, cluster: CanRunUserCode, step: Step) -> Evidence:
+        begun: Evidence | None = in_force(cluster).injected.pop(step.number, None)
+        if begun is None or "heal" not in self._takes:
+            return begun or never_injected()
+        await self._call("heal", cluster, step, begun.nodes[0])
+        if "proof" in self._takes and await self._proof(cluster, step, begun.nodes[0], wanted=False):
+            raise TimeoutError(f"`proof` is still true {EFFECT_S:g} s after `heal`")
+        return ended(begun, {}, [], "healed")
+
+    async def _proof(self, cluster: CanRunUserCode, step: Step, node: str, *, wanted: bool) -> Any:
+        """Ask for the proof until it is as wanted, or the time is up; return the last answer."""
+        loop = asyncio.get_running_loop()
+        deadline_s = loop.time() + EFFECT_S
+        while (
+            bool(shown := await self._call("proof", cluster, step, node)) != wanted
+            and loop.time() < deadline_s
+        ):
+            await asyncio.sleep(POLL_S)
+        return shown
+
+    async def _call(self, method: str, cluster: CanRunUserCode, step: Step, node: str) -> Any:
+        """Call a method. It is repeated while another fault keeps it from reaching the nodes."""
+        force = in_force(cluster)
+        try:
+            async with asyncio.timeout(CALL_S):
+                while True:
+                    silenced = force.watch()
+                    given = {
+                        "node": cluster.node(node),
+                        "nodes": [cluster.node(name) for name in cluster.nodes],
+                        "rng": Random(step.options["seed"]),
+                    }
+                    try:
+                        return await cluster.call(
+                            getattr(self._own, method), *map(given.get, self._takes[method])
+                        )
+                    except Exception:
+                        if not silenced():
+                            raise
+                    while force.silenced:
+                        await asyncio.sleep(POLL_S)
+        except Exception as error:
+            raise RuntimeError(f"{self.name}.{method} raised {error!r}") from error
+
+
+def _takes(name: str, own: Any, method: str) -> list[str]:
+    parameters = inspect.signature(getattr(own, method)).parameters.values()
+    takes = [one.name for one in parameters if one.name in ARGUMENTS or one.default is one.empty]
+    if others := [one for one in takes if one not in ARGUMENTS]:
+        raise TypeError(f"{name}.{method} takes `{others[0]}`; it may take any of {', '.join(ARGUMENTS)}")
+    return takes

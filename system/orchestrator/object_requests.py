@@ -1,0 +1,56 @@
+"""Requests for objects and their answers. Workloads draw them without importing gRPC."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from crosswind.system.orchestrator.object_content import content, md5
+
+
+@dataclass(frozen=True, slots=True)
+class PutObject:
+    """Put content(number, size_bytes) unconditionally."""
+
+    key: str
+    number: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class ReplaceObject:
+    """Put content(number, size_bytes) if the object's ETag is `expected`, or if there is no object (None)."""
+
+    key: str
+    expected: str | None
+    number: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class GetObject:
+    key: str
+
+
+ObjectRequest = PutObject | ReplaceObject | GetObject
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectAnswer:
+    """The answer to a request.
+
+    etag:  the object's ETag from the store, without quotes; None if there is no such object, or if the ETag
+           was not the expected one, so that nothing was put
+    md5:   the checksum of the body that the worker read, for a GetObject
+    index: always None, since no log orders operations on objects
+    """
+
+    node: str
+    etag: str | None = None
+    md5: str | None = None
+    index: ClassVar[None] = None
+
+
+def expected_etag(request: PutObject | ReplaceObject) -> str:
+    """Return the ETag that a correct store gives the object."""
+    return md5(content(request.number, request.size_bytes))
