@@ -13,6 +13,8 @@ CONCURRENCY = 12
 NODES = 3
 DEFAULT_WORKLOADS = ("append", "register")
 DEFAULT_NEMESES = ("partition", "pause", "kill", "latency")
+# The pytest marker of runs.
+MARK = "nemesis"
 SEED_VARIABLE = "CROSSWIND_SEED"
 
 # The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.

@@ -60,7 +60,7 @@ class Injector:
 
     @property
     def now(self) -> list[str]:
-        return [f"{step.nemesis} {step.target}" for step in self._open.values()]
+        return [f"{step.word} {step.target}" for step in self._open.values()]
 
     async def run(self) -> None:
         """Plays the schedule. Each nemesis has a timeline of its own, so that a slow step of one does not

@@ -60,7 +60,7 @@ _NAMES = {
     "Raft's safety rules hold at every event": "invariants",
     "Only one client at a time holds a lock": "two-holders",
     "What goes into a queue comes out once": "total-queue",
-    "Every increment counts once": "counter-bounds",
+    "Every increment counts once": "counter-bounds counter-final",
     "Transfers keep the sum of all balances": "bank",
     "Transactions keep to the consistency model": "list-append rw-register",
     "Generated ids are all different": "unique-ids",

@@ -2,9 +2,12 @@
 
 import ast
 from collections.abc import Iterator
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
+
+from crosswind._moved import MOVED
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("checkers", "nemesis", "system", "clusters", "workloads", "reports", "harness")
@@ -19,8 +22,13 @@ ALLOWED: dict[str, tuple[str, ...]] = {
 }
 
 
-def imports(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+def imports(path: Path, for_types: bool = True) -> Iterator[str]:
+    tree = ast.parse(path.read_text(encoding="utf-8"))
+    if not for_types:
+        tree.body = [
+            part for part in tree.body if getattr(getattr(part, "test", None), "id", "") != "TYPE_CHECKING"
+        ]
+    for node in ast.walk(tree):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)
         elif isinstance(node, ast.ImportFrom):
@@ -49,3 +57,51 @@ def test_a_package_imports_only_what_the_table_allows(package: str) -> None:
 def test_the_import_name_has_every_package() -> None:
     links = {path.name: path.resolve() for path in (ROOT / "crosswind").iterdir() if path.is_symlink()}
     assert links == {package: ROOT / package for package in PACKAGES}
+
+
+_BELOW_CLUSTERS = ("machine", "proxies", "netns", "disks", "process", "container")
+# {package: {subpackage: the others that it may import}}. "" stands for the files at the package's top.
+LAYERS = {
+    "clusters": {
+        "machine": (),
+        "proxies": ("machine",),
+        "netns": ("machine",),
+        "disks": ("machine",),
+        "process": ("machine", "proxies", "netns", "disks"),
+        "container": ("machine", "netns"),
+        "user": _BELOW_CLUSTERS,
+        "orchestrator": _BELOW_CLUSTERS,
+        "": _BELOW_CLUSTERS,
+    },
+    "harness": {"": (), "search": (), "plugin": (), "cli": ("search",)},
+}
+# Entry points that users import.
+ABOVE_ALL = ("harness/api.py", "harness/replay.py")
+
+
+@pytest.mark.parametrize("package", LAYERS)
+def test_a_subpackage_imports_only_those_below_it(package):
+    layers, wrong = LAYERS[package], []
+    for path in modules(package):
+        own = "".join(path.relative_to(ROOT / package).parts[:-1][:1])
+        for name in imports(path) if str(path.relative_to(ROOT)) not in ABOVE_ALL else ():
+            other = name.removeprefix(f"crosswind.{package}.").partition(".")[0]
+            if name.startswith("crosswind.") and other in layers and other not in (own, *layers[own]):
+                wrong.append(f"{path.relative_to(ROOT)} imports {name}")
+    assert not wrong, "\n".join(wrong)
+
+
+def test_there_is_no_import_cycle_and_no_old_name():
+    """Imports inside functions count, too; those for type checkers alone do not."""
+    files = {
+        ".".join(("crosswind", *path.relative_to(ROOT).with_suffix("").parts)).removesuffix(".__init__"): path
+        for package in PACKAGES
+        for path in modules(package)
+    }
+    graph = {}
+    for module, path in files.items():
+        names = set(imports(path, for_types=False))
+        old = {f"crosswind.{name}" for name in MOVED}
+        assert not old & (names | {name.rpartition(".")[0] for name in names}), path
+        graph[module] = {name if name in files else name.rpartition(".")[0] for name in names} - {module}
+    TopologicalSorter(graph).prepare()

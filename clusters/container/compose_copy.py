@@ -15,13 +15,13 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.container import compose_command
 from crosswind.clusters.container.compose_guard import NAMESPACES, service_of
 from crosswind.clusters.container.compose_guard import check_data as check_data  # noqa: PLC0414
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.slots import OWNER, OWNER_LABEL
-from crosswind.clusters.orchestrator import compose
 
-Facts = dict[str, Any]
 # A container of a project: (service, number).
 Member = tuple[str, int]
 
@@ -41,13 +41,15 @@ def read(system: Any) -> Facts:
         if not file.is_file():
             raise ClusterError(f"compose is {system.compose!r}, but there is no file {file}")
     asked = subprocess.run(
-        compose.command(files, ["config", "--format", "json"]),
+        compose_command.command(files, ["config", "--format", "json"]),
         stdin=subprocess.DEVNULL,
         capture_output=True,
         check=False,
     )
     if asked.returncode != 0:
-        raise ClusterError(f"Docker Compose cannot read {files[0].name}: {compose.reason(asked.stderr)}")
+        raise ClusterError(
+            f"Docker Compose cannot read {files[0].name}: {compose_command.reason(asked.stderr)}"
+        )
     users: Facts = json.loads(asked.stdout)
     return users
 

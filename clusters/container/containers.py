@@ -5,15 +5,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
-from typing import Any
 
 from crosswind.clusters.container.engine import Condition, Engine
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
-from crosswind.clusters.orchestrator import node_files
 
-Facts = dict[str, Any]
 DATA = "/data"
 STOPPED_WITHIN_S = 10
 # How often to look for containers that have ended.
@@ -71,12 +68,11 @@ class Containers:
         """Stop with SIGTERM. Facts: {site: {"pid", "gone", "exit_code"}}."""
         return await self._each(sites, self._stop)
 
-    async def save(self, site: str, into: Path, metrics: bytes | None) -> None:
-        """Copy a node's files and output."""
+    async def files(self, site: str) -> dict[str, bytes]:
+        """Return a node's files and output."""
         name = self._container(site)
         (stdout, stderr), files = await asyncio.gather(self._engine.logs(name), self._engine.read(name, DATA))
-        found = files | {"stdout.log": stdout, "stderr.log": stderr}
-        await asyncio.to_thread(node_files.save_files, found, into, metrics)
+        return files | {"stdout.log": stdout, "stderr.log": stderr}
 
     async def note_exits(self) -> None:
         """Find containers that ended although nothing had asked them to. Raises ClusterError if the system under test

@@ -13,8 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from crosswind.clusters.container import leftovers
-from crosswind.clusters.container.leftovers import PROJECT_LABEL
+from crosswind.clusters.container.projects import PROJECT_LABEL, remove_project
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import crashes
 from crosswind.clusters.machine.slots import OWNER_LABEL
@@ -219,7 +218,7 @@ class Engine:
     def remove_project(self, project: str) -> list[str]:
         """Remove a compose project's containers, networks and volumes; return the names of the containers."""
         with _explained(f"remove what is left of {project}"):
-            return leftovers.remove_project(self._client, project)
+            return remove_project(self._client, project)
 
     async def services(self, project: str) -> dict[str, str]:
         """Return {service: container name} of a compose project, also for containers that do not run."""

@@ -13,9 +13,9 @@ from typing import Any
 
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.host import KILLED, SIGKILL
 
-Facts = dict[str, Any]
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.
 STARTED_WITHIN_S = 15.0
 POLL_S = 0.1

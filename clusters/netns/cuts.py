@@ -14,9 +14,9 @@ from dataclasses import dataclass, field
 from ipaddress import ip_address
 from typing import Any
 
-from crosswind.clusters.container.sidecar import Side
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.netns.shell import Shell
 
 # A cut is tried out at once; the first packet on a way may have to wait until the kernel has found the neighbour.
 PROVEN_WITHIN_S = 5.0
@@ -131,7 +131,7 @@ def rules(
 class Cuts:
     """The cuts between the nodes of one cluster."""
 
-    def __init__(self, side: Side) -> None:
+    def __init__(self, side: Shell) -> None:
         self._side = side
         self._lock = asyncio.Lock()
         self._places: dict[str, Place] = {}

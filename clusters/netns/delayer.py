@@ -5,7 +5,8 @@
 Packets to these addresses are routed into a TUN device, held there, and sent by a socket whose mark excepts them from
 that route. It does not need netem, which many kernels lack. Prints the id of the process that goes on doing so. The
 device and its routes end with that process.
-Its standard output is a file in memory, with a line `ADDRESS BYTES` for the payload that it has delayed to each address.
+Its standard output is a file in memory, with a line `ADDRESS BYTES` for the payload that it has delayed to each
+address.
 """
 
 import contextlib

@@ -9,10 +9,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from crosswind.clusters.container.sidecar import Side
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.netns.cuts import FAILED, Place
+from crosswind.clusters.netns.shell import Shell
 
 DELAYER = Path(__file__).with_name("delayer.py")
 PINGS = "ping -n -q -c 3 -i 0.2 -W 3"
@@ -21,7 +21,7 @@ PINGS = "ping -n -q -c 3 -i 0.2 -W 3"
 class Delays:
     """The delays between the nodes of one cluster, which are the same on all ways with IPv4."""
 
-    def __init__(self, side: Side, seed: int) -> None:
+    def __init__(self, side: Shell, seed: int) -> None:
         self._side = side
         self._seed = seed
         self._places: Mapping[str, Place] = {}

@@ -5,14 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Collection, Mapping, Sequence
-from typing import Any
 
-from crosswind.clusters.container.sidecar import Side
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.netns.cuts import Cuts, Place
 from crosswind.clusters.netns.delays import Delays
+from crosswind.clusters.netns.shell import Shell
 
-Facts = dict[str, Any]
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.05
 
@@ -23,7 +22,7 @@ class ContainerLinks:
     sides: the shell for cuts, and that for delays, since cuts must not wait for pings
     """
 
-    def __init__(self, sides: tuple[Side, Side], seed: int) -> None:
+    def __init__(self, sides: tuple[Shell, Shell], seed: int) -> None:
         self.sides = sides
         self.cuts, self.delays = Cuts(sides[0]), Delays(sides[1], seed)
 

@@ -1,4 +1,4 @@
-"""Runs clients and observers in a container for a harness outside: `python -m crosswind.clusters.orchestrator.client_runner`.
+"""Runs clients and observers in a container for a harness outside. It is started with `python -m`.
 
 It takes requests on stdin and answers on stdout (pipe.py). Both are sent as [class name, fields].
 """

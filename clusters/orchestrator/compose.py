@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from crosswind.clusters.container.compose_command import run
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import slots
 from crosswind.clusters.orchestrator import sites
@@ -28,8 +27,6 @@ CLIENTS = "clients"
 CLIENT_UIDS = {"aws": 2001, "gcp": 2002, "azure": 2003}
 OBSERVER_UID = 2000
 NODE_UID = 10001
-# Creating containers usually takes some seconds.
-ANSWERS_WITHIN_S = 120.0
 GRPC_PORT = 50051
 WORKER_PORT = 50052
 HTTP_PORT = 8080
@@ -134,46 +131,3 @@ async def create(project: str, env: Mapping[str, str], *, realtime: bool, more: 
 async def add_clients(project: str) -> None:
     """Create the clients' container in an existing project, with the user's .env, without starting it."""
     await run([FILE], ["--profile", "harness", "-p", project, "create", "--no-recreate", CLIENTS], {})
-
-
-def command(files: Sequence[Path], arguments: Sequence[str]) -> list[str]:
-    """Return a command of Docker Compose. Raises ClusterError if this machine has none."""
-    if shutil.which("docker") is None:
-        raise ClusterError("the command docker is missing: install Docker with Compose v2")
-    return ["docker", "compose", *(word for file in files for word in ("-f", str(file))), *arguments]
-
-
-async def run(
-    files: Sequence[Path],
-    arguments: Sequence[str],
-    env: Mapping[str, str],
-    within_s: float | None = None,
-) -> None:
-    within_s = within_s or ANSWERS_WITHIN_S
-    process = await asyncio.create_subprocess_exec(
-        *command(files, arguments),
-        env={**os.environ, **env},
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.DEVNULL,
-        stderr=asyncio.subprocess.PIPE,
-    )
-    try:
-        async with asyncio.timeout(within_s):
-            _, errors = await process.communicate()
-    except TimeoutError:
-        raise ClusterError(
-            f"`docker compose {' '.join(arguments)}` did not end within {within_s:g} s; if"
-            " `docker info` does not answer, restart the engine"
-        ) from None
-    finally:
-        if process.returncode is None:  # it would go on creating what its caller now removes
-            process.kill()
-            await process.wait()
-    if process.returncode != 0:
-        raise ClusterError(f"`docker compose {' '.join(arguments)}` failed: {reason(errors)}")
-
-
-def reason(errors: bytes) -> str:
-    """Return the line in which a command says why it failed."""
-    lines = errors.decode("utf-8", "replace").strip().splitlines()
-    return lines[-1] if lines else "it gave no reason"

@@ -8,11 +8,10 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from crosswind.clusters.container import leftovers
 from crosswind.clusters.container.containers import Containers
 from crosswind.clusters.container.engine import Condition, Engine
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine import host, slots
+from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
 from crosswind.clusters.machine.slots import Slot
@@ -133,9 +132,3 @@ class Deployment:
         )
         self._pipes.append(pipe)
         return pipe
-
-
-def free_slot(engine: Engine) -> Slot:
-    """Remove what killed runs have left behind, and lease a slot whose subnets are free."""
-    leftovers.remove_abandoned(engine)
-    return slots.lease(engine.subnets())

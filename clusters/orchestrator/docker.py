@@ -12,23 +12,22 @@ import os
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from crosswind.clusters.container.containers import DATA
 from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host, slots
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.clock import HostClock
-from crosswind.clusters.orchestrator import compose, launch, sites
-from crosswind.clusters.orchestrator.deployment import START_TIMEOUT_S, Deployment, free_slot
+from crosswind.clusters.orchestrator import compose, launch, node_files, sites
+from crosswind.clusters.orchestrator.deployment import START_TIMEOUT_S, Deployment
 from crosswind.clusters.orchestrator.observer import Observed
 from crosswind.clusters.orchestrator.remote import RemoteClient, RemoteObserver
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Service
-
-Facts = dict[str, Any]
 
 # How long to wait until a cut has dropped something on each link.
 SEEN_WITHIN_S = 2.0
@@ -176,10 +175,7 @@ class DockerCluster(Observed, HasDisks):
         await up.containers.pause(names)
         try:
             await asyncio.gather(
-                *(
-                    up.containers.save(name, into / name, text)
-                    for name, text in zip(names, metrics, strict=True)
-                )
+                *(_save(up, name, into / name, text) for name, text in zip(names, metrics, strict=True))
             )
         finally:
             await up.containers.resume(names)
@@ -366,3 +362,7 @@ class DockerCluster(Observed, HasDisks):
 
 def _reversed(links: Sequence[Pair]) -> list[Pair]:
     return [(b, a) for a, b in links]
+
+
+async def _save(up: Deployment, name: str, into: Path, metrics: bytes | None) -> None:
+    await asyncio.to_thread(node_files.save_files, await up.containers.files(name), into, metrics)

@@ -13,9 +13,6 @@ from crosswind.clusters.orchestrator import sites
 from crosswind.system.orchestrator.settings import SettingError
 from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
-# Variables that processes of a local cluster must not inherit: web proxies, and accounts of real clouds.
-_NOT_OURS = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "aws_")
-
 
 @dataclass(frozen=True, slots=True)
 class Place:
@@ -60,14 +57,6 @@ def node_environment(name: str, cluster_id: str, seed: int, place: Place) -> dic
         "DATA_DIR": str(place.directory),
         "RAFT_SEED": str(seed),
     }
-
-
-def inherited_environment() -> Mapping[str, str]:
-    """Return our environment for nodes: without proxies and AWS accounts, and Python logs without delay."""
-    kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
-    if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
-        kept["TLS_DIR"] = str(Path(directory).absolute())
-    return {**kept, "PYTHONUNBUFFERED": "1"}
 
 
 def client_tls(env: Mapping[str, str]) -> Tls | None:

@@ -11,13 +11,14 @@ import contextlib
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines, python_env
 from crosswind.clusters.orchestrator import launch, node_files, object_store, sites
 from crosswind.clusters.orchestrator.launch import Place
@@ -26,8 +27,6 @@ from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.system.orchestrator.client import Client, Service
 from crosswind.system.orchestrator.object_client import ObjectClient
-
-Facts = dict[str, Any]
 
 START_TIMEOUT_S = 40.0
 
@@ -261,7 +260,7 @@ class LocalCluster(Observed, Supervised):
         return facts
 
     async def _spawn(self, name: str, argv: Sequence[str], own: Mapping[str, str]) -> Facts:
-        env = {**python_env(launch.inherited_environment()), **own, **self._env}
+        env = {**python_env(inherited_environment()), **own, **self._env}
         directory = str(self._directory(name))
         return await self._ask("spawn", name=name, argv=argv, env=env, directory=directory)
 

@@ -12,10 +12,10 @@ from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.pipe import Pipe
 
-Facts = dict[str, Any]
 SEEN_WITHIN_S = 2.0
 # On a busy host, a new gateway needs a while.
 STARTED_WITHIN_S = 30.0

@@ -16,6 +16,7 @@ from random import Random
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import observer, sites
 from crosswind.clusters.orchestrator.simulation.checks import Watching
@@ -35,7 +36,6 @@ from crosswind.system.orchestrator.worker.config import AddressBook, Config
 # Worker agents log their search for a leader, which is of no use here.
 logging.getLogger("crosswind").addHandler(logging.NullHandler())
 
-Facts = dict[str, Any]
 SEEN_WITHIN_S = 2.0
 # How long a majority without faults may leave a command unanswered, if the range of election timeouts is
 # wide.

@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.process_tree import (
     ENDED,
     SIGNAL_OBEYED_S,
@@ -25,7 +25,6 @@ from crosswind.clusters.machine.process_tree import (
 )
 from crosswind.clusters.process.processes import TERMINATE_S
 
-Facts = dict[str, Any]
 POLL_S = 0.01
 
 

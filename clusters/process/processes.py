@@ -10,9 +10,9 @@ import signal
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.process_tree import (
     ENDED,
     POLL_S,
@@ -24,8 +24,6 @@ from crosswind.clusters.machine.process_tree import (
     stopping,
 )
 from crosswind.clusters.process.child import Child
-
-Facts = dict[str, Any]
 
 TERMINATE_S = 10.0
 

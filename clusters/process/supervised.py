@@ -9,12 +9,11 @@ from typing import Any
 
 from crosswind.clusters.disks.of_nodes import LOOK_S, HasDisks
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.links import CutKind
-
-Facts = dict[str, Any]
 
 
 class Supervised(HasDisks):

@@ -12,14 +12,12 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.process_tree import SIGNAL_OBEYED_S, Tree, send, stopping
 from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.vdso import Read, WallClock, image
-
-Facts = dict[str, Any]
 
 # How often we look for new processes.
 FOLLOW_S = 0.2

@@ -14,6 +14,7 @@ from typing import Any
 
 from crosswind.clusters import elections
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.client import Calls, UserClient, describe
 from crosswind.clusters.user.client_routes import ClientRoutes
@@ -21,8 +22,6 @@ from crosswind.clusters.user.layout import Layout, has_leaders, parts_of
 from crosswind.clusters.user.options import Options
 from crosswind.system.interface import Node
 from crosswind.system.loading import instance
-
-Facts = dict[str, Any]
 
 START_TIMEOUT_S = 60.0
 # SQL that a database has called wrong for so long will not become right.

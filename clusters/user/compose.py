@@ -15,23 +15,23 @@ from ipaddress import ip_address, ip_interface
 from pathlib import Path
 from typing import Any
 
-from crosswind.clusters.container import compose_copy
+from crosswind.clusters.container import compose_command, compose_copy
 from crosswind.clusters.container.compose_copy import Member
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
+from crosswind.clusters.container.leftovers import free_slot
 from crosswind.clusters.container.sidecar import Side, image, service
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.netns.cuts import Place
 from crosswind.clusters.netns.network import ContainerLinks
-from crosswind.clusters.orchestrator import compose
-from crosswind.clusters.orchestrator.deployment import free_slot
 from crosswind.clusters.proxies.links import CutKind
-from crosswind.clusters.user.base import Described, Facts
+from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.interface import Address, Node
 
@@ -157,7 +157,7 @@ class ComposeCluster(Described, HasDisks):
         file = self._data_dir / "compose.json"
         file.write_text(json.dumps(copy, indent=2))
         options = ["--env-file", os.devnull, "-p", up.slot.project, "up", "--detach", "--build"]
-        await compose.run([file], options, {}, UP_WITHIN_S)
+        await compose_command.run([file], options, {}, UP_WITHIN_S)
         await self._find(up)
 
     async def stop(self) -> None:

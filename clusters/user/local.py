@@ -14,11 +14,12 @@ from typing import Any
 
 from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
+from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines
-from crosswind.clusters.orchestrator import launch
 from crosswind.clusters.process.supervised import Supervised
-from crosswind.clusters.user.base import MISTAKES, Described, Facts
+from crosswind.clusters.user.base import MISTAKES, Described
 from crosswind.clusters.user.client import describe
 from crosswind.clusters.user.starting import Output, checked, command_of
 from crosswind.system.interface import Address, Node
@@ -353,7 +354,7 @@ class SystemCluster(Described, Supervised):
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         directory = str(self._data_dir / name)
         return await self._ask(
-            "spawn", name=name, argv=argv, env={**launch.inherited_environment(), **env}, directory=directory
+            "spawn", name=name, argv=argv, env={**inherited_environment(), **env}, directory=directory
         )
 
     def _log(self, name: str) -> str:

@@ -10,11 +10,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.links import CutKind
-from crosswind.clusters.user.base import Described, Facts
+from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.client import UserClient, describe
 from crosswind.clusters.user.fault_commands import OF_LINKS, Act
 from crosswind.clusters.user.layout import Layout

@@ -102,7 +102,7 @@ def _print_text(judged: Run, options: argparse.Namespace) -> None:
 
     if len(options.files) > 1:
         print(judged.path)
-    print(verdict_lines(judged.verdicts or ()))
+    print(verdict_lines(judged.verdicts or (), history=judged.history))
     for verdict in judged.verdicts or ():
         lines = [f"  warning: {warning}" for warning in verdict.warnings]
         if verdict.evidence.get("own") and not options.run_checks:

@@ -11,11 +11,9 @@ from collections.abc import Generator
 
 import pytest
 
-from crosswind.harness.defaults import SEED_VARIABLE, SESSION
+from crosswind.harness.defaults import MARK, SEED_VARIABLE, SESSION
+from crosswind.harness.plugin.last_failed import failed_before
 from crosswind.harness.plugin.options import add_options, given
-
-_FAILED = "crosswind/failed"
-MARK = "nemesis"
 
 
 @pytest.hookimpl(trylast=True)
@@ -62,14 +60,3 @@ def _wants_runs(config: pytest.Config) -> bool:
     if config.option.markexpr == MARK:
         return not any(str(line).startswith(MARK) for line in config.getini("markers"))
     return bool(config.getoption("lf", False)) and bool(failed_before(config))
-
-
-def failed_before(config: pytest.Config) -> list[dict[str, object]]:
-    """Return the plans of the runs that failed last time, as JSON."""
-    plans = config.cache.get(_FAILED, []) if getattr(config, "cache", None) is not None else []
-    return plans if isinstance(plans, list) else []
-
-
-def remember_failed(config: pytest.Config, plans: list[dict[str, object]]) -> None:
-    if getattr(config, "cache", None) is not None:
-        config.cache.set(_FAILED, plans)

@@ -216,7 +216,7 @@ def test_promises_broken(what: str) -> None:
 
 
 def test_every_kind_is_broken_here() -> None:
-    """Those that the watchdog itself knows. Those of clusters/orchestrator/simulation/ are in tests/simulation/test_inside.py."""
+    """Those that the watchdog itself knows. The simulator's are in tests/simulation/test_inside.py."""
     assert sorted(dict.fromkeys(kind for _, kind in BROKEN.values())) == [
         *("ack-not-durable", "applied-twice", "apply-differs", "apply-order", "commit-differs"),
         *("commit-fell", "commit-not-durable", "commit-of-earlier-term", "commit-of-nothing", "entries-lost"),

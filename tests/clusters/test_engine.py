@@ -154,6 +154,6 @@ def test_an_engine_that_has_locked_itself_up_is_told_from_one_that_refuses() -> 
 def test_compose_is_not_waited_for_without_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pretend(tmp_path, "docker", "exec sleep 1000")
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
-    monkeypatch.setattr(compose, "ANSWERS_WITHIN_S", 0.3)
+    monkeypatch.setattr("crosswind.clusters.container.compose_command.ANSWERS_WITHIN_S", 0.3)
     with pytest.raises(ClusterError, match=r"`docker compose .* create` did not end within 0\.3 s"):
         asyncio.run(compose.create("crosswind-9", {}, realtime=False))

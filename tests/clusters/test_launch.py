@@ -1,6 +1,6 @@
 """What nodes inherit."""
 
-from crosswind.clusters.orchestrator.launch import inherited_environment
+from crosswind.clusters.machine.environment import inherited_environment
 
 
 def test_a_node_imports_its_own_packages(monkeypatch):

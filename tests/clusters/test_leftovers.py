@@ -10,7 +10,7 @@ from typing import Any
 import docker
 import pytest
 
-from crosswind.clusters.container import leftovers
+from crosswind.clusters.container import leftovers, projects
 from crosswind.clusters.machine import slots
 
 
@@ -39,13 +39,13 @@ def client(containers: list[Thing], networks: list[Thing], volumes: list[Thing])
 
 @pytest.fixture(autouse=True)
 def soon(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(leftovers, "GONE_WITHIN_S", 0.2)
-    monkeypatch.setattr(leftovers, "POLL_S", 0.01)
+    monkeypatch.setattr(projects, "GONE_WITHIN_S", 0.2)
+    monkeypatch.setattr(projects, "POLL_S", 0.01)
 
 
 def test_what_goes_after_a_while_is_gone() -> None:
     engine = client([Thing("c-1", 1), Thing("c-2", 3)], [Thing("n", 4)], [Thing("v", 2)])
-    assert leftovers.remove_project(engine, "project") == ["c-1", "c-2"]
+    assert projects.remove_project(engine, "project") == ["c-1", "c-2"]
     assert not engine.networks.list() and not engine.volumes.list()
 
 
@@ -62,7 +62,7 @@ def test_what_goes_after_a_while_is_gone() -> None:
 @pytest.mark.slow
 def test_what_stays_is_an_error(engine: Any) -> None:
     with pytest.raises(docker.errors.APIError, match="has active endpoints"):
-        leftovers.remove_project(engine, "project")
+        projects.remove_project(engine, "project")
 
 
 def test_a_network_that_nothing_is_on_is_the_engines_own_affair() -> None:
@@ -70,13 +70,13 @@ def test_a_network_that_nothing_is_on_is_the_engines_own_affair() -> None:
     with pytest.warns(
         RuntimeWarning, match=r"refuses to remove n-2, although no container uses it \(n-2 has active"
     ):
-        assert leftovers.remove_project(engine, "project") == ["c"]
+        assert projects.remove_project(engine, "project") == ["c"]
 
 
 def test_whatever_else_the_engine_says_of_a_network_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Thing, "says", "cannot be removed: the disk is full")
     with pytest.raises(docker.errors.APIError, match="the disk is full"):
-        leftovers.remove_project(client([], [Thing("n", 1e9)], []), "project")
+        projects.remove_project(client([], [Thing("n", 1e9)], []), "project")
 
 
 def test_containers_go_one_after_another() -> None:
@@ -91,7 +91,7 @@ def test_containers_go_one_after_another() -> None:
             self.left = 0
 
     engine = client([Slow(f"c-{n}", 1) for n in range(4)], [], [])
-    assert leftovers.remove_project(engine, "project") == ["c-0", "c-1", "c-2", "c-3"]
+    assert projects.remove_project(engine, "project") == ["c-0", "c-1", "c-2", "c-3"]
 
 
 def test_what_killed_runs_left_is_removed_unless_it_is_in_use_or_of_make_sim_up(

@@ -151,7 +151,7 @@ NODE = "crosswind.system.orchestrator.raft.node:RaftNode"
 
 
 any_majority = Mutant("U1", "any-majority", "", (), Place(NODE, "quorum", 1))
-harmless = Mutant("U2", "harmless", "", (), Place("crosswind.clusters.orchestrator.simulator:SimCluster", "check", print))
+harmless = Mutant("U2", "harmless", "", (), Place("crosswind.clusters.simulator:SimCluster", "check", print))
 misplaced = Mutant("U3", "misplaced", "", (), Place(NODE, "no_such_method", print))
 """
 

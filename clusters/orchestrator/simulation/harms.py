@@ -6,8 +6,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
 
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation.checks import Watching
 from crosswind.clusters.orchestrator.simulation.knobs import MS
@@ -15,7 +15,6 @@ from crosswind.clusters.orchestrator.simulation.network import Network, Pair
 from crosswind.clusters.orchestrator.simulation.node import SimNode
 from crosswind.system.orchestrator.raft.messages import Message, RequestVote, RequestVoteReply
 
-Facts = dict[str, Any]
 SEEN_WITHIN_S = 2.0
 POLL_S = 0.025
 

@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation.draws import SCALE, bits, key
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
 from crosswind.clusters.orchestrator.sites import cloud
 
 Pair = tuple[str, str]
-Facts = dict[str, Any]
 Deliver = Callable[..., None]
 
 NEAR_NS = 200_000

@@ -1,0 +1,78 @@
+"""Removes a Compose project from the Docker engine."""
+
+from __future__ import annotations
+
+import time
+import warnings
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from docker import DockerClient
+
+PROJECT_LABEL = "com.docker.compose.project"
+# The engine goes on removing containers and their endpoints after it has answered.
+GONE_WITHIN_S = 10.0
+POLL_S = 0.2
+Filters = dict[str, str | list[str] | bool]
+
+
+def remove_project(client: DockerClient, project: str) -> list[str]:
+    """Remove a compose project's containers, networks and volumes, in whatever state they are; return the
+    names of the containers.
+
+    Raises docker.errors.APIError, with the engine's last answer, if something is left after GONE_WITHIN_S.
+    Only warns about an empty network that the engine refuses to remove since it has miscounted its endpoints:
+    the run is not at fault, and later runs use other subnets.
+    """
+    of: Filters = {"label": f"{PROJECT_LABEL}={project}"}
+    names: dict[str, None] = {}
+    deadline_s = time.monotonic() + GONE_WITHIN_S
+    while True:
+        containers = client.containers.list(all=True, filters=of, ignore_removed=True)
+        names |= {str(container.name): None for container in containers}
+        refusals = _refusals(lambda each: each.remove(force=True, v=True), containers)
+        refusals += _refusals(lambda each: each.remove(), client.networks.list(filters=of))
+        refusals += _refusals(lambda each: each.remove(force=True), client.volumes.list(filters=of))
+        if not refusals:
+            return list(names)
+        if time.monotonic() > deadline_s:
+            miscounted = _miscounted(client, of)
+            if not miscounted or not all("has active endpoints" in str(each) for each in refusals):
+                raise refusals[-1]
+            warnings.warn(
+                f"the Docker engine refuses to remove {', '.join(miscounted)}, although no container uses it"
+                f" ({refusals[-1]}): a known bug (moby#17217); restart the engine to remove it",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+            return list(names)
+        time.sleep(POLL_S)
+
+
+def _miscounted(client: DockerClient, of: Filters) -> list[str]:
+    """Return the project's networks if nothing else of it is left and no container uses them."""
+    if client.containers.list(all=True, filters=of, ignore_removed=True) or client.volumes.list(filters=of):
+        return []
+    networks = client.networks.list(filters=of, greedy=True)
+    return [] if any(each.attrs["Containers"] for each in networks) else [str(each.name) for each in networks]
+
+
+def _refusals(remove: Callable[[Any], None], things: Iterable[Any]) -> list[Exception]:
+    """Remove one thing after another; return the engine's refusals.
+
+    Docker 20.10 deadlocks if several containers leave their networks at the same time: libnetwork's
+    processEndpointDelete holds the controller and waits for a network, while getSvcRecords holds the network
+    and waits for the controller.
+    """
+    import docker
+
+    refusals: list[Exception] = []
+    for thing in things:
+        try:
+            remove(thing)
+        except docker.errors.NotFound:
+            pass
+        except docker.errors.APIError as error:
+            refusals.append(error)
+    return refusals

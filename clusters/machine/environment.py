@@ -1,0 +1,18 @@
+"""The environment variables that nodes inherit."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+# Variables that processes of a local cluster must not inherit: web proxies, and accounts of real clouds.
+_NOT_OURS = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "aws_")
+
+
+def inherited_environment() -> Mapping[str, str]:
+    """Return our environment for nodes: without proxies and AWS accounts, and Python logs without delay."""
+    kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
+    if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
+        kept["TLS_DIR"] = str(Path(directory).absolute())
+    return {**kept, "PYTHONUNBUFFERED": "1"}
