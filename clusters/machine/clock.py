@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import signal
 import time
-from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor, wait
-from functools import partial
+from collections.abc import Coroutine
+from concurrent.futures import Future, wait
+from threading import Thread
 from typing import Any
 
 from crosswind.clusters.machine import scratch
@@ -30,27 +29,37 @@ class HostClock:
         the middle of the coroutine. It is cancelled instead, and the exception follows when it has cleaned up. A
         second Ctrl-C ends this process at once.
         """
-        cancel: Future[Callable[[], object]] = Future()
+        cancelled: Future[None] = Future()
+        done: Future[None] = Future()
 
         async def cancellable() -> None:
             task = asyncio.ensure_future(coroutine)
-            cancel.set_result(partial(task.get_loop().call_soon_threadsafe, task.cancel))
+            asyncio.wrap_future(cancelled).add_done_callback(lambda _: task.cancel())
             await task
 
-        with ThreadPoolExecutor(1, "crosswind-run") as thread:
-            done = thread.submit(asyncio.run, cancellable())
-            try:
-                while (
-                    not done.done()
-                ):  # a signal that reaches another thread is handled only when this one wakes
-                    wait([done], timeout=0.2)
-            except BaseException as error:
-                if isinstance(error, KeyboardInterrupt):
-                    signal.signal(signal.SIGINT, scratch.leave)
-                with contextlib.suppress(RuntimeError):  # it has just ended
-                    cancel.result()()
-                raise
+        def run() -> None:
+            if done.set_running_or_notify_cancel():
+                try:
+                    done.set_result(asyncio.run(cancellable()))
+                except BaseException as error:
+                    done.set_exception(error)
+
+        try:
+            Thread(target=run, name="crosswind-run").start()
+            _wait(done)
+        except BaseException as error:
+            if isinstance(error, KeyboardInterrupt):
+                signal.signal(signal.SIGINT, scratch.leave)
+            if not done.cancel() and not done.done():
+                cancelled.set_result(None)
+                _wait(done)
+            raise
         done.result()
+
+
+def _wait(done: Future[None]) -> None:
+    while not done.done():  # a signal that reaches another thread is handled only when this one wakes
+        wait([done], timeout=0.2)
 
 
 class VirtualClock:

@@ -87,7 +87,8 @@ def test_the_shortest_run_still_has_a_fault(name: str) -> None:
 def test_faults_are_biased_to_the_leader(name: str) -> None:
     targets = Counter(s.target for seed in range(100) for s in drawn([name], seed))
     assert targets.most_common(1)[0][0] in ("isolate-leader", "leader")
-    assert set(targets) == set(NEMESES[name].targets), "every target is drawn at some time"
+    unled = {"one"} if name == "latency" else set()  # it takes the place of "leader" in systems without any
+    assert set(targets) | unled == set(NEMESES[name].targets), "every target is drawn at some time"
 
 
 def test_none_is_empty() -> None:
@@ -197,7 +198,7 @@ def spoil(change: dict[str, Any], position: int = 0) -> list[dict[str, Any]]:
         (spoil({"target": "follower"}), "kill has no target 'follower'; it has leader, all"),
         (spoil({"target": ["leader"]}), "kill has no target"),
         (spoil({"options": None}), "options of kill are pick, lose_unsynced, not NoneType"),
-        (spoil({"options": {"pick": 0.1}}), "options of kill are pick, lose_unsynced, not pick"),
+        (spoil({"options": {"pick": 0.1}}), "option lose_unsynced of kill is missing; add it: False or True"),
         (
             spoil({"options": {"pick": 1.5, "lose_unsynced": True}}),
             "option pick is 1.5, expected a number from 0",

@@ -122,7 +122,7 @@ def test_a_smaller_run_must_show_the_same_kind_of_violation(monkeypatch: pytest.
         kind = "two-leaders" if tuple(schedule) == was.schedule else "no-progress"
         return replace(one, findings=(Finding("invariants", kind, ""),))
 
-    monkeypatch.setattr("crosswind.harness.search.shrink.probe", another)
+    monkeypatch.setattr("crosswind.harness.search.probe.probe", another)
     found = shrink(was)
     assert found.tries > 1
     assert (found.saved.schedule, found.saved.kinds) == (was.schedule, ("two-leaders",))
