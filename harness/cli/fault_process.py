@@ -13,6 +13,7 @@ import contextlib
 import json
 import signal
 import sys
+from typing import Any
 
 from crosswind.checkers.cli import EXIT_BAD_INPUT
 from crosswind.clusters.container.named_containers import NamedContainers
