@@ -6,7 +6,7 @@ or sync that ended more than 5 ms late, it writes a JSON line [time_ns, lag_ns] 
 (CLOCK_MONOTONIC) and the delay. Lines may cover the same time.
 
 A busy host wakes a sleeper soon, but lets whoever computes wait, such as a node that starts. So it also looks how long
-the cluster's processes, its siblings, were ready to run but had no CPU (Linux only).
+the cluster's processes were ready to run but had no CPU (Linux only).
 
 The supervisor, which passes on all messages between nodes, writes down its own delays (`time_this_loop`).
 """
@@ -21,6 +21,8 @@ import threading
 import time
 from pathlib import Path
 from typing import TextIO
+
+from crosswind.clusters.machine.process_tree import descendants
 
 PERIOD_NS = 5_000_000
 REPORTED_LAG_NS = 5_000_000
@@ -57,11 +59,13 @@ async def time_this_loop(path: Path, now_ns: int) -> None:
 
 
 def _waited_ns() -> dict[str, int]:
-    """Return how long each other child of our parent has waited for a CPU: its first thread, since it started."""
+    """Return how long the command of each node has waited for a CPU: its first thread, since it started."""
     waited = {}
     with contextlib.suppress(OSError):  # not on Linux
-        parent = os.getppid()
-        for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
+        # The supervisor's children are reapers (reaper.py), and one of them is our parent.
+        supervisor = int(Path(f"/proc/{os.getppid()}/stat").read_text().rpartition(")")[2].split()[1])
+        tree = descendants(supervisor)
+        for pid in (str(pid) for pid, parent in tree.items() if tree.get(parent) == supervisor):
             with contextlib.suppress(OSError):  # it has ended
                 waited[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[1])
     return waited

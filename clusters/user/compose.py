@@ -38,8 +38,6 @@ from crosswind.system.interface import Address, Node
 # Images may have to be pulled or built.
 UP_WITHIN_S = 900.0
 NUMBER_LABEL = "com.docker.compose.container-number"
-# How a container may end that was asked to: by itself, or by the signal (SIGINT or SIGTERM).
-GRACEFUL = (0, 130, 143)
 # Connections to a node that does not run are refused at once, whoever has its address now.
 NOWHERE = "127.0.0.1:1"
 
@@ -235,7 +233,7 @@ class ComposeCluster(Described, HasDisks):
         facts = await up.containers.stop(nodes)
         await self._find(up)
         for of in facts.values():
-            if of["exit_code"] in GRACEFUL:
+            if host.obeyed(of["exit_code"]):
                 of["exit_code"] = 0
         return facts
 

@@ -31,8 +31,6 @@ DELAY_S = 0.002
 STALL_LIMIT_S = 20.0
 # Deletes all that a node has written, besides its output.
 EMPTY = "find . -mindepth 1 -maxdepth 1 ! -name 'std*.log' -exec rm -rf {} + && sync ."
-# How a process may end that was asked to: by itself, or by the signal.
-GRACEFUL = (0, -15, 143)
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
 BIND_HINT = "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost"
@@ -224,7 +222,7 @@ class SystemCluster(Described, Supervised):
         await self._take_down(nodes)
         facts = await super().stop_nodes(nodes)
         for of in facts.values():
-            if of["exit_code"] in GRACEFUL:
+            if host.obeyed(of["exit_code"]):
                 of["exit_code"] = 0
         return facts
 
