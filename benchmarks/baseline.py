@@ -2,7 +2,7 @@
 
     make baseline      python benchmarks/baseline.py --help      (some ten minutes; nothing else should run)
 
-Writes docs/baseline.md at the end. The page explains the figures.
+Writes docs/benchmarks/baseline.md at the end. The page explains the figures.
 """
 
 from __future__ import annotations
@@ -264,7 +264,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--round-trips-ms", type=float, nargs="+", default=[0.0, 50.0, 100.0, 200.0], metavar="MS"
     )
-    parser.add_argument("--output", type=Path, default=ROOT / "docs" / "baseline.md")
+    parser.add_argument("--output", type=Path, default=ROOT / "docs" / "benchmarks" / "baseline.md")
     parsed = parser.parse_args()
     if parsed.kills < 1 or parsed.load_s < 1 or min(parsed.round_trips_ms) < 0:
         parser.error("expected at least one kill, one second of load, and no negative round trip")

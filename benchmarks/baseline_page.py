@@ -1,4 +1,4 @@
-"""Render docs/baseline.md; its text is in baseline_template.md."""
+"""Render docs/benchmarks/baseline.md; its text is in baseline_template.md."""
 
 from __future__ import annotations
 

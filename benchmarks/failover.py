@@ -44,7 +44,7 @@ from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 from crosswind.clusters.orchestrator.simulator import SimCluster
 
-PAGE = Path(__file__).resolve().parents[1] / "docs" / "failover-benchmark.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs" / "benchmarks" / "failover.md"
 WITHIN = 0.25
 HEARTBEAT_S = 0.15
 SETTLED_WITHIN_S = 30.0

@@ -33,7 +33,6 @@ from crosswind.reports.html import render
 from crosswind.reports.measure import Measured
 from crosswind.reports.record import SCHEMA, Run, load
 from crosswind.reports.text import findings_of, story
-from crosswind.system.orchestrator.operations import Operations
 from crosswind.workloads import WORKLOADS
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
@@ -51,21 +50,6 @@ finding repeats the run. Timing differs from run to run, so it may take several 
 
 | system | what broke | fault |
 |---|---|---|
-"""
-
-WORKLOADS_INTRO = """\
-# Choosing a workload
-
-<!-- Written by scripts/pages.py from workloads/. -->
-`--workload` says what the clients do. Start with `append`, which finds the most, or with `register` if your system has
-no lists. Then take what is closest to the way your system is used: `--workload=append,queue` makes one run of each.
-
-| `--workload` | for | finds | a *yes* means | the client has |
-|---|---|---|---|---|
-"""
-WORKLOADS_END = """
-[Testing your own system](your-system.md#workloads) shows the methods with their arguments, and
-[judging](judging.md#models) says what each verdict rests on. The example system supports {orchestrator}.
 """
 
 # The columns of the table of faults.
@@ -172,15 +156,11 @@ def _faults(measured: Measured) -> Iterator[str]:
 
 
 def workloads_page() -> str:
-    rows = []
-    for name, workload in WORKLOADS.items():
-        methods = [f"`{method}`" for method in sorted(workload.methods)]
-        methods += [f"perhaps `{method}`" for method in sorted(workload.optional)]
-        has = "only the example system can" if workload.needs else ", ".join(methods)
-        cells = [f"`{name}`", workload.use, workload.finds, workload.proves, has]
-        rows.append(f"| {' | '.join(cells)} |\n")
-    own = [f"`{name}`" for name, workload in WORKLOADS.items() if workload.methods <= set(dir(Operations))]
-    return WORKLOADS_INTRO + "".join(rows) + WORKLOADS_END.format(orchestrator=", ".join(own))
+    """Return the page with its first table as it should be."""
+    rows = [f"| `{name}` | {one.use} | {one.finds} | {one.proves} |\n" for name, one in WORKLOADS.items()]
+    table = "| `--workload` | for | finds | a *yes* means |\n|---|---|---|---|\n" + "".join(rows)
+    text = (DOCS / "workloads.md").read_text(encoding="utf-8")
+    return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
 
 
 def faults_table() -> str:

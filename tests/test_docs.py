@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
+import crosswind
 from crosswind.checkers import CHECKERS
+from crosswind.harness.cli import COMMANDS
 from crosswind.harness.plugin.options import OPTIONS
 from crosswind.harness.system import subject
 from crosswind.nemesis import NEMESES
@@ -57,15 +59,32 @@ def test_the_readme_shows_real_output() -> None:
     assert not re.search(r"@[A-Z]+@", README)
 
 
-def test_links_lead_somewhere() -> None:
-    for document in (*ROOT.glob("*.md"), *sorted((ROOT / "docs").glob("*.md"))):
-        for target in re.findall(r"\]\(([^)#]+)\)", document.read_text(encoding="utf-8")):
-            assert target.startswith("http") or (document.parent / target).exists(), (
-                f"{document.name}: {target}"
-            )
+def anchors(page):
+    headings = re.findall(r"^#+ (.*)", page.read_text(encoding="utf-8"), re.MULTILINE)
+    return {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+
+def test_links_lead_somewhere_and_every_page_has_one():
+    pages, linked, broken = {*ROOT.glob("docs/*.md"), *ROOT.glob("docs/benchmarks/*.md")}, set(), []
+    for page in (*ROOT.glob("*.md"), *pages):
+        for file, anchor in re.findall(r"\]\((?!http)([^)#]*)#?([^)]*)\)", page.read_text(encoding="utf-8")):
+            target = (page.parent / file).resolve() if file else page
+            linked.add(target)
+            if not target.exists() or (anchor and anchor not in anchors(target)):
+                broken.append(f"{page.name}: {file}#{anchor}")
+    assert not broken
+    assert not pages - linked
+
+
+def test_the_reference_has_every_command_and_public_name():
+    page = (ROOT / "docs" / "reference.md").read_text(encoding="utf-8")
+    names = [f"`crosswind {command.name}" for command in COMMANDS] + [
+        f"`{name}" for name in crosswind.__all__
+    ]
+    assert [name for name in names if name not in page] == []
 
 
 def test_the_track_record_is_of_the_bugs_there_are() -> None:
-    page = (ROOT / "docs" / "track-record.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "benchmarks" / "track-record.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| ([A-Z]\d\d) \| (.*?) \|", page, re.MULTILINE)
     assert rows == [(mutant.id, mutant.summary) for mutant in MUTANTS.values()]

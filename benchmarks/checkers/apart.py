@@ -70,7 +70,6 @@ def throughput(folder: Path, rounds: int, say: Say) -> list[Row]:
             NOT_COMPARED,
             "yes",
             note=f"{a_second / 1e6:.2f} M/s",
-            asked="1 M/s",
             reached=a_second >= 1e6,
         ),
         Row(
@@ -79,7 +78,6 @@ def throughput(folder: Path, rounds: int, say: Say) -> list[Row]:
             NOT_COMPARED,
             "",
             note=f"{bytes_each:.0f} B a micro-operation",
-            asked="under 200 B",
             reached=bytes_each < 200,
         ),
         *(
@@ -89,7 +87,6 @@ def throughput(folder: Path, rounds: int, say: Say) -> list[Row]:
                 NOT_COMPARED,
                 "",
                 note=f"{RECORDS / took.median_s / 1e6:,.0f} M/s",
-                asked="50 M/s",
                 reached=RECORDS / took.median_s >= 50e6,
             )
             for name, took in (("reading a run's columns", mapped), ("  and looking at every number", read))
@@ -100,7 +97,6 @@ def throughput(folder: Path, rounds: int, say: Say) -> list[Row]:
             NOT_COMPARED,
             "",
             note=f"{lines / parsed.median_s:,.0f}/s",
-            asked="150,000/s",
             reached=lines / parsed.median_s >= 150_000,
         ),
     ]

@@ -6,7 +6,7 @@ import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-HEAD = ("work", "ours, ms", "Porcupine, ms", "ratio", "asked for", "reached", "verdicts")
+HEAD = ("work", "ours, ms", "Porcupine, ms", "ratio", "verdicts")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +27,7 @@ class Spread:
 @dataclass(frozen=True, slots=True)
 class Row:
     """peer: what it took, or why there is no answer
-    at_least: so many times the peer is asked for; under_s: or so long at most; asked: or else, in words
+    at_least: so many times the peer is asked for; under_s: or so long at most
     note: what is shown in place of a ratio, with `reached`
     """
 
@@ -38,7 +38,6 @@ class Row:
     at_least: float | None = None
     under_s: float | None = None
     note: str | None = None
-    asked: str | None = None
     reached: bool | None = None
 
     @property
@@ -57,14 +56,8 @@ class Row:
 
     def cells(self) -> tuple[str, ...]:
         ratio = f"{self.ratio:,.0f} ×" if self.ratio and self.ratio >= 10 else f"{self.ratio or 0:.1f} ×"
-        asked = self.asked or ""
-        if self.at_least is not None:
-            asked = f"{self.at_least:,g} ×"
-        elif self.under_s is not None:
-            asked = f"under {ms(self.under_s)} ms"
-        held = {True: "yes", False: "NO", None: ""}[self.holds()]
         shown = self.note or (ratio if self.ratio is not None else "")
-        return self.work, str(self.ours), str(self.peer), shown, asked, held, self.verdicts
+        return self.work, str(self.ours), str(self.peer), shown, self.verdicts
 
 
 def ms(seconds: float) -> str:

@@ -38,9 +38,10 @@ def test_every_block_does_what_the_page_says(tmp_path: Path) -> None:
 
 
 def test_the_page_lists_every_workload_with_its_methods() -> None:
+    page = (ROOT / "docs/workloads.md").read_text(encoding="utf-8").partition("## The client's methods")[2]
     for name, workload in WORKLOADS.items():
         if not workload.needs:  # else only the orchestrator has it
-            (row,) = re.findall(rf"^\| `{name}` \| (.*) \|$", PAGE, re.MULTILINE)
+            (row,) = re.findall(rf"^\| `{name}` \| (.*) \|$", page, re.MULTILINE)
             for method in workload.methods | workload.optional:
                 assert f"`{method}(" in row, (name, method)
 
