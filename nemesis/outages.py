@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from random import Random
-from typing import Any
+from typing import Any, Protocol
 
 from crosswind.nemesis.bursts import Length, bursts, choose, steps
 from crosswind.nemesis.evidence import (
@@ -18,7 +18,7 @@ from crosswind.nemesis.evidence import (
     still_stopped,
 )
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanKill, CanPause, Evidence, Facts, Setting, Step
+from crosswind.nemesis.nemesis import Evidence, Facts, Setting, Step
 from crosswind.nemesis.targets import Chosen
 
 # Ends these nodes and returns the facts of CanKill.
@@ -35,6 +35,19 @@ LONG_GAP_S = (2.0, 3.0)
 LONG_MIN_TIME_S = 8.0
 
 
+class _Starts(Protocol):
+    """The part of CanKill that is needed here."""
+
+    async def start_nodes(self, nodes: Sequence[str]) -> Facts: ...
+
+
+class _Pauses(Protocol):
+    """The part of CanPause that is needed here."""
+
+    async def pause(self, nodes: Sequence[str]) -> Facts: ...
+    async def resume(self, nodes: Sequence[str]) -> Facts: ...
+
+
 def long_outages(
     nemesis: str,
     rng: Random,
@@ -48,7 +61,7 @@ def long_outages(
 
 
 async def take_down(
-    cluster: CanKill,
+    cluster: object,
     step: Step,
     chosen: Chosen,
     how: str,
@@ -73,7 +86,7 @@ async def take_down(
     return evidence
 
 
-async def start_again(cluster: CanKill, step: Step, how: str) -> Evidence:
+async def start_again(cluster: _Starts, step: Step, how: str) -> Evidence:
     """Start the nodes that take_down ended."""
     force = in_force(cluster)
     begun: Evidence | None = force.injected.get(step.number)
@@ -86,7 +99,7 @@ async def start_again(cluster: CanKill, step: Step, how: str) -> Evidence:
     return ended(begun, {"started": facts}, complaints, "started again")
 
 
-async def hold_still(cluster: CanPause, step: Step, chosen: Chosen) -> Evidence:
+async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
     """Pause the chosen nodes."""
     nodes = chosen.nodes
     if not nodes:
@@ -101,7 +114,7 @@ async def hold_still(cluster: CanPause, step: Step, chosen: Chosen) -> Evidence:
     return evidence
 
 
-async def let_go(cluster: CanPause, step: Step) -> Evidence:
+async def let_go(cluster: _Pauses, step: Step) -> Evidence:
     """Resume the nodes that hold_still paused."""
     force = in_force(cluster)
     begun: Evidence | None = force.injected.get(step.number)

@@ -13,7 +13,6 @@ import contextlib
 import json
 import signal
 import sys
-from typing import Any
 
 from crosswind.checkers.cli import EXIT_BAD_INPUT
 from crosswind.clusters.container.named_containers import NamedContainers
@@ -31,7 +30,7 @@ ENDS = {"kill": "killed", "stop": "stopped"}
 class Fault:
     """One fault of a cluster that has started. The nemeses' own parts carry it out and judge the evidence."""
 
-    def __init__(self, asked: Asked, cluster: Any) -> None:
+    def __init__(self, asked: Asked, cluster: NamedContainers | NamedProcesses) -> None:
         self._asked, self._cluster = asked, cluster
         self._step = Step(0, 0.0, asked.kind, "inject", asked.kind)
         near = len(asked.sides[0])
@@ -41,14 +40,20 @@ class Fault:
         self._between = " and ".join(map(", ".join, (cluster.nodes[:near], cluster.nodes[near:])))
         self._begun = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
 
+    @property
+    def _containers(self) -> NamedContainers:
+        """Return the cluster, for what processes lack: links, and a way to start again."""
+        assert isinstance(self._cluster, NamedContainers)
+        return self._cluster
+
     async def inject(self) -> Evidence:
         cluster, chosen = self._cluster, Chosen(self._cluster.nodes)
         match self._asked.kind:
             case "partition":
-                self._begun = self._held(await cluster.links.cut(self._links))
+                self._begun = self._held(await self._containers.links.cut(self._links))
             case "latency":
                 by_ms = self._asked.by_ms
-                facts = await cluster.links.delay(self._links, by_ms, 0.0)
+                facts = await self._containers.links.delay(self._links, by_ms, 0.0)
                 proof = f"latency: {by_ms:g} ms more each way between {self._between}"
                 complaints = not_delayed(facts, self._links, by_ms, [])
                 self._begun = conclude(cluster.nodes, {"delayed": facts}, complaints, proof)
@@ -64,19 +69,20 @@ class Fault:
         cluster, links = self._cluster, self._links
         match self._asked.kind:
             case "partition":
-                evidence = self._held(await cluster.links.mend(links))
-                return ended(evidence, {}, await cluster.restarted(), "the links work again")
+                evidence = self._held(await self._containers.links.mend(links))
+                return ended(evidence, {}, await self._containers.restarted(), "the links work again")
             case "latency":
-                facts = await cluster.links.undelay(links)
+                facts = await self._containers.links.undelay(links)
                 before = self._begun.facts.get("delayed", {})
                 complaints = (
-                    still_delayed(before, facts, links, self._asked.by_ms) + await cluster.restarted()
+                    still_delayed(before, facts, links, self._asked.by_ms)
+                    + await self._containers.restarted()
                 )
                 return ended(self._begun, {"undelayed": facts}, complaints, "it has ended")
             case "pause":
                 return await let_go(cluster, self._step)
             case how:
-                return await start_again(cluster, self._step, ENDS[how])
+                return await start_again(self._containers, self._step, ENDS[how])
 
     def _held(self, facts: Facts) -> Evidence:
         held_bytes = sum(fact["held_bytes"] for fact in facts.values())
