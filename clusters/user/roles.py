@@ -1,0 +1,175 @@
+"""The processes of a user's system: starts them role by role, and restarts them where a role asks for that."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.environment import inherited_environment
+from crosswind.clusters.machine.supervisor_client import last_lines
+from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.user.base import Described
+from crosswind.clusters.user.client import describe
+from crosswind.clusters.user.starting import Output, checked, command_of
+from crosswind.system.interface import Node
+from crosswind.system.program import PlaceholderError
+
+# The pause before a node that has ended is started again, if its role asks for that.
+RESTART_S = 0.2
+BIND_HINT = "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost"
+
+
+class Roles(Described, Supervised):
+    """A base for clusters of local processes. A cluster fills `_places` before it starts the roles."""
+
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
+        super().__init__(system, seed, nodes)
+        self._data_dir = data_dir.absolute()
+        self._places: dict[str, Node] = {}  # as `start` sees them
+        self._empty = set(self.nodes)  # those whose directories have no files yet
+        self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
+        self._down: set[str] = set()  # those that a fault has ended
+        self._was_ready: set[str] = set()
+        self._restarts: list[Facts] = []
+        self._restarting: dict[str, asyncio.Task[None]] = {}
+
+    async def _start_roles(self) -> None:
+        for role, names in self._by_role(self.nodes).items():
+            await self.start_nodes(names)
+            if hasattr(self._parts.get(role), "prepare"):
+                failed = f"`prepare` of role {role} does not succeed"
+                await self._until(partial(self._prepare_role, role), partial(str, failed))
+
+    def _as_peers(self) -> list[Node]:
+        return list(self._places.values())
+
+    async def statuses(self) -> dict[str, Facts]:
+        """Add the sizes of the logs, by which a report finds the lines of a moment."""
+        said = await super().statuses()
+        return {
+            name: of | {"logs": self._outputs[name].sizes()}
+            for name, of in said.items()
+            if name not in self._down
+        }
+
+    async def still_harmed(self) -> list[str]:
+        return await Supervised.still_harmed(self)
+
+    def _by_role(self, nodes: Sequence[str]) -> dict[str, list[str]]:
+        """Return {role: its nodes among these}, in the order in which roles start."""
+        return {role: [name for name in nodes if self.roles[name] == role] for role in self.roles.values()}
+
+    def _seen_by(self, role: str) -> list[Node]:
+        """Return the nodes for a role's methods. A role that is a whole system by itself sees only its own."""
+        is_whole = hasattr(self._parts.get(role), "Client")
+        return [node for node in self._places.values() if node.role == role or not is_whole]
+
+    async def _prepare_role(self, role: str) -> bool:
+        await self._calls.call(self._parts[role].prepare, self._seen_by(role))
+        return True
+
+    async def _ready(self, node: Node) -> bool:
+        text = self._of_role(node.name, "ready")
+        if isinstance(text, str):
+            return self._outputs[node.name].shows(text) and await self._runs(node.name)
+        return await super()._ready(node)
+
+    def _note_exit(self, facts: Facts) -> None:
+        name = facts["node"]
+        if self._of_role(name, "restart") is True and name in self._was_ready and not self._may_end(name):
+            self._restarts.append(facts)
+            self._restarting[name] = asyncio.create_task(self._restart(name))
+        else:
+            super()._note_exit(facts)
+
+    async def _restart(self, name: str) -> None:
+        await asyncio.sleep(RESTART_S)
+        try:
+            if name not in self._down:
+                await self._start_node(name)
+        except Exception as error:
+            self._fail(ClusterError(f"{name} cannot be started again: {describe(error)}"))
+
+    async def _take_down(self, nodes: Sequence[str]) -> None:
+        """Keep the nodes from being restarted, after a restart that is under way."""
+        if under_way := [self._restarting[name] for name in nodes if name in self._restarting]:
+            await asyncio.wait(under_way)
+        self._down.update(nodes)
+
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+        await self._take_down(nodes)
+        return await super().kill(nodes, lose_unsynced=lose_unsynced)
+
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        await self._take_down(nodes)
+        facts = await super().stop_nodes(nodes)
+        for of in facts.values():
+            if host.obeyed(of["exit_code"]):
+                of["exit_code"] = 0
+        return facts
+
+    async def start_nodes(self, nodes: Sequence[str]) -> Facts:
+        """Starts what is not running; returns once it is ready."""
+        ended = len(self.exits)
+        facts: Facts = {}
+        for names in self._by_role(nodes).values():
+            facts.update(zip(names, await asyncio.gather(*map(self._start_node, names)), strict=True))
+            await asyncio.gather(*(self._until_ready(name, ended) for name in names))
+        return facts
+
+    async def _start_node(self, name: str) -> Facts:
+        node = self._places[name] = replace(self._places[name], first_start=name in self._empty)
+        node.directory.mkdir(parents=True, exist_ok=True)
+        try:
+            how = checked(
+                await self._calls.call(self._of_role(name, "start"), node, self._seen_by(node.role)), name
+            )
+        except PlaceholderError as error:
+            raise ClusterError(str(error)) from None
+        if node.first_start:
+            self._empty.discard(name)
+            for file, content in how.files.items():
+                (node.directory / file).write_text(str(content))
+        command, written = command_of(how, first=node.first_start), self._outputs[name].sizes()
+        self._down.discard(name)
+        if self._disks:
+            command = await self._disks.command(name, command)
+        facts = await self._spawn(name, command, {key: str(value) for key, value in how.env.items()})
+        if facts["pid"] != facts["was_pid"]:
+            self.starts[name] = self.starts.get(name, 0) + 1
+            self._outputs[name].begin(written)
+            self._direct[name] = replace(self._direct[name], pid=facts["pid"])
+        return facts
+
+    async def _until_ready(self, name: str, ended: int) -> None:
+        """ended: how many processes had ended unasked when the node was started."""
+
+        async def ready() -> bool:
+            self._expect_no_failure()
+            for facts in self.exits[ended:]:
+                if facts["node"] == name:
+                    log = self._log(name)
+                    hint = BIND_HINT if "already in use" in log.lower() else ""
+                    raise ClusterError(f"{name} ended with code {facts['code']} while starting{hint}{log}")
+            return bool(await self._calls.call(self._ready, self._direct[name]))
+
+        text = self._of_role(name, "ready")
+        wanted = f": its output lacks {text!r}" if isinstance(text, str) else ""
+        await self._until(ready, lambda: f"{name} is not ready{wanted}{self._log(name)}")
+        self._was_ready.add(name)
+
+    async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
+        directory = str(self._data_dir / name)
+        return await self._ask(
+            "spawn", name=name, argv=argv, env={**inherited_environment(), **env}, directory=directory
+        )
+
+    def _log(self, name: str) -> str:
+        return last_lines(self._data_dir / name / "stdout.log", self._data_dir / name / "stderr.log")
