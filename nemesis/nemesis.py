@@ -17,10 +17,15 @@ CutKind = Literal["packets", "messages"]
 Action = Literal["inject", "heal"]
 # Services that a cluster may run in addition to its nodes.
 SERVICES = ("gateway", "minio")
+# The site of all clients, as an end of a link.
+CLIENT = "client"
+# The capabilities whose faults also hit the links of CLIENT.
+AT_CLIENTS = frozenset({"reset", "lose-reply"})
 # What a cluster may support. A service's name means that the cluster runs it.
 CAPABILITIES = (
     *("cut", "cut-messages", "pause", "kill", "delay"),
     *("lose", "duplicate", "reorder", "corrupt", "rate"),
+    *("reset", "lose-reply"),
     *("elections", "members", "hold", "trigger", "user-code"),
     *("disk", "disk-log", "disk-files", "power", "clock", "clock-jump"),
     *SERVICES,
@@ -51,6 +56,7 @@ class Step:
     options: all other random choices, so that a replay injects exactly the same (JSON values)
     when:    a state to wait for (states.py) once the time has come; "": none
     aim:     the role or the node that the target is chosen from; "": all nodes
+    links:   the directed links that a scripted test names, in place of the target's; schedules have none
     """
 
     number: int
@@ -61,6 +67,7 @@ class Step:
     options: Mapping[str, Any] = field(default_factory=dict)
     when: str = ""
     aim: str = ""
+    links: tuple[Link, ...] = ()
 
     @property
     def word(self) -> str:
@@ -158,6 +165,24 @@ class CanShape(Cluster, Protocol):
 
     async def unshape(self, links: Sequence[Link], which: Sequence[str]) -> Facts:
         """End these disturbances. The same facts, counted from `shape` to now. Idempotent."""
+
+
+class CanReset(Cluster, Protocol):
+    async def reset(self, links: Sequence[Link]) -> Facts:
+        """Reset the open connections between each two sites, whichever of them dialled; return at once. A site
+        may be CLIENT. Facts: {"a->b": {"reset_connections": int}}."""
+
+
+class CanLoseReplies(Cluster, Protocol):
+    """A link is (caller, server), and the caller may be CLIENT. Facts since `lose_replies`:
+    {"a->b": {"lost_replies": int}}."""
+
+    async def lose_replies(self, links: Sequence[Link], share: float) -> Facts:
+        """Let connections open and requests pass, but lose about this share of the replies for good: the caller's
+        connection is reset instead. Return when a reply was lost, or after 2 s."""
+
+    async def keep_replies(self, links: Sequence[Link]) -> Facts:
+        """Let all replies pass again."""
 
 
 class CanTellElections(Cluster, Protocol):
