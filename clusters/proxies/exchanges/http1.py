@@ -1,0 +1,90 @@
+"""HTTP/1.0 and 1.1, read by h11. A message has its label as soon as its headers are complete."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from http import HTTPMethod
+
+import h11
+
+from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
+
+_STARTS = [f"{method} {target}".encode() for method in HTTPMethod for target in ("/", "http://", "*")]
+# A part of a path that names a route. Any other part may be an id or a token.
+_ROUTE = re.compile(r"|v\d{1,2}|[_.]?[A-Za-z][a-z]{0,14}(?:[-_.:][a-z]{1,14}|\.?[A-Z][a-z]{2,14}){0,3}")
+_BEFORE_SECRET = re.compile(r"token|secret|passw|key|session|reset|hook", re.IGNORECASE)
+_MOST_HEADER_BYTES = 128 * 1024
+# h11 copies what follows a message, so it gets small slices.
+_SLICE_BYTES = 4096
+
+
+def may_be_http(first: bytes) -> bool:
+    """Tell whether a connection's first bytes can be the start of a request."""
+    line, end, _ = first.partition(b"\n")
+    if end:
+        return line.rstrip().endswith((b" HTTP/1.1", b" HTTP/1.0"))
+    return any(start.startswith(line[: len(start)]) for start in _STARTS)
+
+
+class Http:
+    def __init__(self) -> None:
+        self._in_flight: InFlight[bytes] = InFlight()  # with the method
+
+    def requests(self, stream: Stream) -> Parsing[None]:
+        def name(event: object) -> None:
+            if isinstance(event, h11.Request):
+                method = event.method[:20]
+                stream.exchange.name = f"{method.decode()} {_route(event.target.decode('latin-1'))}"
+                self._in_flight.add(stream.exchange, method)
+
+        while True:
+            yield from stream.begin("http")
+            yield from _message(stream, h11.Connection(h11.SERVER, _MOST_HEADER_BYTES), name)
+
+    def replies(self, stream: Stream) -> Parsing[None]:
+        def name(event: object) -> None:
+            if isinstance(event, h11.Response):
+                stream.exchange.outcome = str(event.status_code)
+
+        while True:
+            yield from stream.begin("http")
+            if not self._in_flight:
+                raise Unreadable
+            exchange, method = self._in_flight.popleft()
+            stream.answer(exchange)
+            # The method decides whether the response has a body.
+            # This request offers no upgrade, so h11 refuses a 101 and the rest is watched by turns.
+            reader = h11.Connection(h11.CLIENT, _MOST_HEADER_BYTES)
+            reader.send(h11.Request(method=method, target="/", headers=[("Host", "watched")]))
+            reader.send(h11.EndOfMessage())
+            yield from _message(stream, reader, name)
+
+
+def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object], None]) -> Parsing[None]:
+    data = b""
+    while True:
+        try:
+            event = reader.next_event()
+        except (h11.ProtocolError, ValueError):
+            raise Unreadable from None
+        if event is h11.NEED_DATA:
+            stream.skip(len(data))
+            data = yield from stream.peek(_SLICE_BYTES)
+            reader.receive_data(data)
+        elif isinstance(event, h11.EndOfMessage):
+            stream.skip(len(data) - len(reader.trailing_data[0]))
+            return
+        elif event is h11.PAUSED:  # a tunnel
+            raise Unreadable
+        else:
+            on_event(event)
+
+
+def _route(target: str) -> str:
+    """Return the path without its query, and with * for ids and tokens."""
+    parts = re.split(r"[?#]", re.sub(r"^\w+://[^/]*", "", target))[0].split("/")[:9]
+    return "/".join(
+        part if _ROUTE.fullmatch(part) and not _BEFORE_SECRET.search(before) else "*"
+        for before, part in zip(["", *parts], parts, strict=False)
+    )

@@ -1,0 +1,171 @@
+"""Redis' protocol, RESP2 and RESP3.
+
+The parsers of hiredis and redis-py build each value in memory and do not tell where it ends in the stream.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, field
+
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, joined
+from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
+
+_ROUTINE = {
+    "AUTH",
+    "CLIENT",
+    "COMMAND",
+    "ECHO",
+    "HELLO",
+    "INFO",
+    "MULTI",
+    "PING",
+    "QUIT",
+    "SELECT",
+    "UNWATCH",
+}
+_SCRIPTS = {"EVAL", "EVALSHA", "EVAL_RO", "EVALSHA_RO"}
+# One script often serves a whole queue, and its first argument says what to do.
+# Only known verbs enter the name: other first arguments may be tokens.
+_VERBS = {b"ack", b"dequeue", b"enqueue", b"fetch", b"nack", b"pop", b"push", b"requeue"}
+_MESSAGES = {b"message", b"pmessage", b"smessage"}
+_CONFIRMATION = re.compile(rb"[ps]?(un)?subscribe")
+_COMMAND = re.compile(rb"[A-Za-z][A-Za-z_.-]{0,31}")
+_MOST_WORDS = 32
+_MOST_DEPTH = 64
+
+
+@dataclass(slots=True)
+class _Value:
+    """A summary of one value, however large or nested."""
+
+    kind: bytes = b""
+    words: list[bytes] = field(default_factory=list)
+    count: int = 0
+    only_zeros: bool = True
+
+    def add(self, word: bytes, zero: bool = False) -> None:
+        self.count += 1
+        self.only_zeros &= zero
+        if self.count <= _MOST_WORDS:
+            self.words.append(word)
+
+    @property
+    def outcome(self) -> str:
+        if self.kind in b"-!":
+            return "error"
+        return "empty" if not self.count else "0" if self.only_zeros else "ok"
+
+
+class Redis:
+    def __init__(self) -> None:
+        self._in_flight: InFlight[int] = InFlight()  # with the number of arguments
+        self._subscribed = False
+        self._more_confirmations = 0
+
+    def requests(self, stream: Stream) -> Parsing[None]:
+        transaction: Exchange | None = None
+        queued: list[str] = []
+        while True:
+            exchange = yield from stream.begin("redis")
+            value = yield from _read(stream, _Value())
+            exchange.name = name = _name(value)
+            exchange.routine = name in _ROUTINE
+            self._in_flight.add(exchange, value.count - 1)
+            if name in ("EXEC", "DISCARD", "RESET"):
+                if transaction and name == "EXEC":
+                    exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
+                    exchange.request = transaction.request
+                transaction = None
+            elif transaction:
+                exchange.name, exchange.routine, exchange.deferred = "queued command", True, True
+                stream.cut()
+                transaction.remember("request", exchange.request)
+                if name not in queued and len(queued) < _MOST_WORDS:
+                    queued.append(name)
+            elif name == "MULTI":
+                transaction, queued = Exchange("redis"), []
+
+    def replies(self, stream: Stream) -> Parsing[None]:
+        while True:
+            pushed = yield from stream.begin("redis")
+            value = yield from _read(stream, _Value())
+            if self._is_reply(value):
+                if not self._in_flight:
+                    raise Unreadable
+                exchange, _ = self._in_flight.popleft()
+                exchange.outcome = value.outcome
+                stream.answer(exchange)
+                self._subscribed &= exchange.name != "RESET"
+            else:
+                pushed.routine = not {*_MESSAGES, b"invalidate"}.intersection(value.words[:1])
+                pushed.name, pushed.outcome = (
+                    "notice" if pushed.routine else value.words[0].decode(),
+                    "pushed",
+                )
+
+    def _is_reply(self, value: _Value) -> bool:
+        """Tell a reply from a push. In RESP2 a push looks like a list, so only the state tells them apart."""
+        if value.kind not in b"*>" or not value.words:
+            return value.kind != b">"
+        first = value.words[0]
+        may_be_push = value.kind == b">" or self._subscribed
+        if not _CONFIRMATION.fullmatch(first):
+            return value.kind == b"*" and not (self._subscribed and first in _MESSAGES)
+        asked = bool(self._in_flight) and self._in_flight[0][0].name == first.decode().upper()
+        if not (asked or may_be_push or self._more_confirmations):
+            return True
+        self._subscribed = value.kind == b"*" and value.words[-1] != b"0"
+        # The server confirms each channel of a command. The first confirmation counts as the reply.
+        if self._more_confirmations:
+            self._more_confirmations -= 1
+            return False
+        if asked:
+            self._more_confirmations = max(self._in_flight[0][1] - 1, 0)
+        return asked
+
+
+def _name(value: _Value) -> str:
+    words = value.words
+    if value.kind != b"*" or not words or not _COMMAND.fullmatch(words[0]):
+        raise Unreadable
+    command = words[0].decode().upper()
+    if command == "CLIENT" and words[1:] and words[1].upper() == b"REPLY":
+        raise Unreadable  # replies no longer pair with requests
+    if command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
+        script = [words[1][:6]] if re.fullmatch(rb"[0-9a-f]{40}", words[1]) else []
+        verb = _VERBS.intersection(words[3 + int(words[2]) :][:1])
+        return b" ".join([command.encode(), *(verb or script)]).decode()
+    if command in ("FCALL", "FCALL_RO") and words[1:] and _COMMAND.fullmatch(words[1]):
+        return f"{command} {words[1].decode()}"
+    return command
+
+
+def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
+    """Read one value into the summary."""
+    kind = yield from stream.read(1)
+    if kind not in b"+-:,#(_$=!*~>%|" or depth > _MOST_DEPTH:
+        raise Unreadable
+    line = yield from stream.line()
+    if kind == b"|":  # attributes come before the value that they describe
+        for _ in range(2 * _size(line)):
+            yield from _read(stream, _Value(), depth + 1)
+        return (yield from _read(stream, value, depth + 1))
+    value.kind = value.kind or kind
+    if kind in b"*~>%":
+        for _ in range(_size(line) * (2 if kind == b"%" else 1)):
+            yield from _read(stream, value, depth + 1)
+    elif kind in b"$=!":
+        if (size := _size(line)) >= 0:
+            value.add((yield from stream.read(size)))
+            if (yield from stream.read(2)) != b"\r\n":
+                raise Unreadable
+    elif kind != b"_":
+        value.add(line, zero=kind + line in (b":0", b"#f"))
+    return value
+
+
+def _size(line: bytes) -> int:
+    if not (line.isdigit() or line == b"-1"):
+        raise Unreadable
+    return int(line)

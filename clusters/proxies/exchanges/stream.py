@@ -1,0 +1,132 @@
+"""What the parsers read from. A parser is a generator that yields whenever it needs more bytes."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Generator
+from typing import Generic, Protocol, TypeVar
+
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side
+
+T = TypeVar("T")
+Parsing = Generator[None, None, T]
+
+MOST_IN_FLIGHT = 50_000
+# Requests behind this many others keep only the start of their text.
+MOST_WITH_TEXT = 256
+
+
+class Unreadable(Exception):
+    """The rest of the connection is not in the parser's protocol."""
+
+    def __init__(self, protocol: str = "unknown") -> None:
+        self.protocol = protocol
+
+
+class Parser(Protocol):
+    """Both directions of one connection."""
+
+    def requests(self, stream: Stream) -> Parsing[None]: ...
+
+    def replies(self, stream: Stream) -> Parsing[None]: ...
+
+
+class Stream:
+    """One direction of a connection. It holds only the latest chunk, and cuts that into pieces."""
+
+    def __init__(self, side: Side) -> None:
+        self.side: Side = side
+        self.exchange = Exchange("unknown")
+        self._named: Exchange | None = None
+        self._data, self._start, self._position = b"", 0, 0
+        self._pieces: list[Piece] = []
+
+    def feed(self, data: bytes) -> None:
+        """Give the parser the next chunk."""
+        self._data, self._start, self._position = data, 0, 0
+
+    def pieces(self) -> list[Piece]:
+        """Return the pieces of the chunk, once the parser has read it."""
+        self.skip_rest()
+        self.cut()
+        pieces, self._pieces = self._pieces, []
+        self.feed(b"")
+        return pieces
+
+    def cut(self) -> None:
+        """Make a piece of what was read since the last one."""
+        if data := self._data[self._start : self._position]:
+            exchange, self._start = self.exchange, self._position
+            exchange.remember(self.side, data)
+            label = exchange.label(self.side)
+            self._pieces.append(
+                Piece(data, self.side, exchange, label, bool(label) and exchange is not self._named)
+            )
+            if label:
+                self._named = exchange
+
+    def rewind(self) -> None:
+        """Go back to the end of the last piece, for another parser."""
+        self._position = self._start
+
+    def begin(self, protocol: str) -> Parsing[Exchange]:
+        """End the last message, wait for the next, and return a new exchange for it."""
+        self.cut()
+        yield from self.peek(1)
+        self.exchange = Exchange(protocol)
+        return self.exchange
+
+    def answer(self, exchange: Exchange) -> None:
+        """Make the current message part of the reply to an earlier request."""
+        if exchange is not self.exchange:
+            exchange.remember("reply", self.exchange.reply)
+            self.exchange = exchange
+
+    def peek(self, most: int) -> Parsing[bytes]:
+        """Return at least one byte, without reading it."""
+        while self._position == len(self._data):
+            yield
+        return self._data[self._position : self._position + most]
+
+    def skip(self, size: int) -> None:
+        """Read bytes that `peek` returned."""
+        self._position += size
+
+    def skip_rest(self) -> None:
+        """Read the rest of the chunk."""
+        self._position = len(self._data)
+
+    def read(self, size: int, keep: int = 256) -> Parsing[bytes]:
+        """Read `size` bytes and return the first `keep`."""
+        if size < 0:
+            raise Unreadable
+        kept = b""
+        while size:
+            data = yield from self.peek(size)
+            kept += data[: keep - len(kept)]
+            self._position += len(data)
+            size -= len(data)
+        return kept
+
+    def line(self, keep: int = 256) -> Parsing[bytes]:
+        """Read a line and return its first `keep` bytes, without the line end."""
+        kept = b""
+        while True:
+            data, end, _ = (yield from self.peek(keep)).partition(b"\n")
+            kept += data[: keep - len(kept)]
+            self._position += len(data) + len(end)
+            if end:
+                return kept.removesuffix(b"\r")
+
+
+class InFlight(deque[tuple[Exchange, T]], Generic[T]):
+    """The requests that wait for a reply, oldest first, each with what its parser needs to read the reply."""
+
+    def add(self, exchange: Exchange, facts: T) -> None:
+        """Append a request, within the limits on memory."""
+        if len(self) >= MOST_IN_FLIGHT:
+            raise Unreadable
+        if len(self) > MOST_WITH_TEXT:
+            before = self[-1][0]
+            before.request = before.request[:128]
+        self.append((exchange, facts))

@@ -1,0 +1,40 @@
+"""Traffic in any other protocol: a turn is what the caller sends, and what the server sends next."""
+
+from __future__ import annotations
+
+from time import monotonic
+
+from crosswind.clusters.proxies.exchanges.exchange import Exchange
+from crosswind.clusters.proxies.exchanges.stream import Parsing, Stream
+
+# Bytes after such a pause start a new turn. Otherwise traffic in one direction would be one endless turn.
+PAUSE_S = 0.02
+
+
+class Turns:
+    def __init__(self, protocol: str) -> None:
+        self._protocol = protocol
+        self._turn: Exchange | None = None
+        self._last_s = 0.0
+
+    def requests(self, stream: Stream) -> Parsing[None]:
+        while True:
+            yield from stream.peek(1)
+            if self._paused() or self._turn is None or self._turn.outcome:
+                self._turn = Exchange(self._protocol, "turn")
+            stream.exchange = self._turn
+            stream.skip_rest()
+
+    def replies(self, stream: Stream) -> Parsing[None]:
+        while True:
+            yield from stream.peek(1)
+            paused = self._paused()
+            if self._turn is None or (paused and self._turn.outcome):
+                self._turn = Exchange(self._protocol, "turn")
+            self._turn.outcome = "reply"
+            stream.exchange = self._turn
+            stream.skip_rest()
+
+    def _paused(self) -> bool:
+        before_s, self._last_s = self._last_s, monotonic()
+        return self._last_s - before_s > PAUSE_S
