@@ -22,6 +22,7 @@ from crosswind.harness.run import run_plan
 from crosswind.nemesis import schedule
 from crosswind.nemesis.nemesis import Step
 from crosswind.system.interface import Address
+from crosswind.system.nats import Nats
 from crosswind.system.redis import Connection
 from tests.required import lacking
 
@@ -84,13 +85,17 @@ def start(command: list[str], directory: Path, at: Address) -> tuple[subprocess.
             time.sleep(0.05)
 
 
+class Impatient(Nats):
+    catch_up_s = 10  # the run waits this long for the lost messages
+
+
 def test_three_nodes_of_nats(tmp_path: Path) -> None:
     """NATS 2.9.10 does not sync at all (nats-server issue 7564). test_real_systems.py has etcd, which loses nothing."""
     off = Step(0, 3.0, "power-off", "inject", "all", {"pick": 0.0, "torn": False})
     path = tmp_path / "schedule.json"
     schedule.write([off, replace(off, at_s=5.0, action="heal")], path)
     try:
-        plan = Plan("set", (), seed=1, system="nats", schedule=str(path))
+        plan = Plan("set", (), seed=1, time_limit_s=7, system=f"{__file__}:Impatient", schedule=str(path))
     except PlanError as missing:
         lacking("nats", "NATS", missing)
     result = run_plan(plan, tmp_path)
