@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import glob
+import re
 import time
 from collections.abc import Callable
 from pathlib import PurePath
@@ -25,6 +26,8 @@ CLOSELY, LOOSELY = (0.001, 0.2), (0.1, 0.02)
 MOST_SENTENCES = 8
 # A setuid helper that ends sooner than this is not taken for a server.
 HIDDEN_S = 1.0
+# The kernel chooses such names for senders (man 7 unix). etcd has one.
+AUTOBOUND = re.compile(r"@[0-9a-f]{5}")
 WILDCARDS = ("0.0.0.0", "::")
 
 
@@ -110,7 +113,7 @@ class Bypasses:
         for each in unix:
             if (node := holders[each.inode]) and not self._harmless.unix(each.name):
                 self._named[each.name] = node
-                if each.datagrams and not each.callers:
+                if each.datagrams and not each.callers and not AUTOBOUND.fullmatch(each.name):
                     self._note_unix(each.name, node, f"{node} listens for datagrams")
 
     def _sample_tcp(self) -> None:

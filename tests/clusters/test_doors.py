@@ -126,6 +126,16 @@ def test_a_malformed_entry_is_refused(entries):
         Harmless(entries, PORTS)
 
 
+def test_sockets_that_only_send_datagrams_are_no_bypass():
+    async def test(lab):
+        lab.do(
+            "a", "s = socket(AF_UNIX, SOCK_DGRAM); s.bind(''); u = socket(type=SOCK_DGRAM); u.connect(real)"
+        )
+        assert lab.doors.bypasses() == []
+
+    in_lab(test)
+
+
 def test_peers_call_from_their_public_addresses():
     async def test(lab):
         lab.do("a", LISTEN)
