@@ -72,7 +72,10 @@ def main() -> int:
         )
         page = "\n".join(["# How fast the checkers judge\n", said, "", *text])
         options.write.write_text(page, encoding="utf-8")
-    return 0 if all(row.holds() is not False for row in rows) else 1
+    slow = [row.work.strip() for row in rows if row.holds() is False]
+    for work in slow:
+        print(f"below its target: {work}")
+    return 1 if slow else 0
 
 
 def parse() -> argparse.Namespace:
