@@ -111,6 +111,11 @@ class Supervisor:
         self._network = doors
         return {"real": texts(doors.real), "public": texts(doors.public)}
 
+    async def open_processes(self) -> dict[str, Any]:
+        """Prepare for nodes that need no links from this process."""
+        self._processes = Processes(lambda facts: self._tell({"exit": facts}), [])
+        return {}
+
     def _members(self) -> dict[int, str]:
         return self.processes.members()
 
@@ -143,8 +148,10 @@ class Supervisor:
     async def reset(self, links: list[list[str]]) -> dict[str, Any]:
         return await self.network.reset(_pairs(links))
 
-    async def spawn(self, name: str, argv: list[str], env: dict[str, str], directory: str) -> dict[str, Any]:
-        return await self.processes.restart(name, argv, env, Path(directory))
+    async def spawn(
+        self, name: str, argv: list[str], env: dict[str, str], directory: str, **how: Any
+    ) -> dict[str, Any]:
+        return await self.processes.restart(name, argv, env, Path(directory), **how)
 
     async def measure(self, path: str) -> dict[str, Any]:
         """Write into this file how late the host is, and how late messages pass this process (ticker.py)."""
@@ -177,7 +184,7 @@ class Supervisor:
     async def still_harmed(self) -> dict[str, Any]:
         return {
             "said": [
-                *self.network.still_harmed(),
+                *(self._network.still_harmed() if self._network else ()),
                 *self.processes.still_stopped(),
                 *self.clocks.still_wrong(),
             ]

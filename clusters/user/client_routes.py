@@ -48,7 +48,11 @@ class ClientRoutes:
 
     def note(self, host: str, port: int) -> None:
         given = GIVEN.get()
-        at = [node.name for node in self._nodes.values() if f"{host}:{port}" in node.address.values()]
+        at = [
+            node.name
+            for node in self._nodes.values()
+            if host == node.name or f"{host}:{port}" in node.address.values()
+        ]
         if given in at:
             self._connected = True
         elif given in self._nodes or (given is None and at):

@@ -94,10 +94,10 @@ class SystemCluster(Members):
                     await asyncio.to_thread(shutil.copyfile, self._data_dir / name / log, into / name / log)
         host.save_records(self._data_dir, into, self.exits)
 
-    async def _open(self) -> None:
-        await self._supervise()
+    async def _connect(self) -> Facts:
+        """Make the links. Return {"real" and "public": {node: {port's name: "ip:port"}}}."""
         harmless = getattr(self._system, "harmless", ())
-        book = await self._ask(
+        return await self._ask(
             "open_doors",
             nodes=list(self.nodes),
             ports=dict(self.layout.ports),
@@ -106,6 +106,10 @@ class SystemCluster(Members):
             seed=self._seed,
             harmless=[harmless] if isinstance(harmless, str) else list(harmless),
         )
+
+    async def _open(self) -> None:
+        await self._supervise()
+        book = await self._connect()
         for name in self.nodes:
             real, public = (
                 {port: Address(text) for port, text in book[kind][name].items()}

@@ -23,11 +23,15 @@ from crosswind.system.program import PlaceholderError
 
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
-BIND_HINT = "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost"
 
 
 class Roles(Described, Supervised):
     """A base for clusters of local processes. A cluster fills `_places` before it starts the roles."""
+
+    bind_hint = (
+        "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost;"
+        ' or say network = "hosts"'
+    )
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
         super().__init__(system, seed, nodes)
@@ -139,8 +143,6 @@ class Roles(Described, Supervised):
                 (node.directory / file).write_text(str(content))
         command, written = command_of(how, first=node.first_start), self._outputs[name].sizes()
         self._down.discard(name)
-        if self._disks:
-            command = await self._disks.command(name, command)
         facts = await self._spawn(name, command, {key: str(value) for key, value in how.env.items()})
         if facts["pid"] != facts["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
@@ -156,7 +158,7 @@ class Roles(Described, Supervised):
             for facts in self.exits[ended:]:
                 if facts["node"] == name:
                     log = self._log(name)
-                    hint = BIND_HINT if "already in use" in log.lower() else ""
+                    hint = self.bind_hint if "already in use" in log.lower() else ""
                     raise ClusterError(f"{name} ended with code {facts['code']} while starting{hint}{log}")
             return bool(await self._calls.call(self._ready, self._direct[name]))
 
@@ -166,10 +168,14 @@ class Roles(Described, Supervised):
         self._was_ready.add(name)
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
-        directory = str(self._data_dir / name)
+        directory, placed = str(self._data_dir / name), await self._placed(name, argv)
         return await self._ask(
-            "spawn", name=name, argv=argv, env={**inherited_environment(), **env}, directory=directory
+            "spawn", name=name, env={**inherited_environment(), **env}, directory=directory, **placed
         )
+
+    async def _placed(self, name: str, command: Sequence[str]) -> Facts:
+        """Return the arguments of `spawn` that say what runs, and where."""
+        return {"argv": await self._disks.command(name, command) if self._disks else command}
 
     def _log(self, name: str) -> str:
         return last_lines(self._data_dir / name / "stdout.log", self._data_dir / name / "stderr.log")
