@@ -13,9 +13,9 @@ from crosswind.clusters.container.engine import SERVICE_LABEL, Engine
 from crosswind.clusters.container.sidecar import Side, image, run_command
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
+from crosswind.clusters.netns.container_links import ContainerLinks
 from crosswind.clusters.netns.cuts import Place
 from crosswind.clusters.netns.delayer import PRIORITY
-from crosswind.clusters.netns.network import ContainerLinks
 
 # What faults of links change in a container's network, and how that is undone.
 LOOK = f"iptables-save -t mangle; ip6tables-save -t mangle; ip rule show priority {PRIORITY}"

@@ -1,73 +1,254 @@
-"""The links between containers, cut and delayed from side containers, with the proof."""
+"""Faults on the links between network namespaces, each with its proof. The shaper (shaper/) carries them out."""
 
 from __future__ import annotations
 
 import asyncio
+import os
+import sys
 import time
-from collections.abc import Awaitable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from dataclasses import asdict
+from typing import Any, TypeVar
 
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
-from crosswind.clusters.netns.cuts import Cuts, Place
-from crosswind.clusters.netns.delays import Delays
-from crosswind.clusters.netns.shell import Shell
+from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
+from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.clusters.netns.ends import CLIENTS, End
 
+SHAPER = "crosswind.clusters.netns.shaper"
+COMMAND = (sys.executable, "-P", "-m", SHAPER)
+# The capabilities (nemesis/nemesis.py) of every network, and of one that has the end CLIENTS.
+BETWEEN_NODES = frozenset({"cut", "refuse", "split", "hold", "delay", "lose", "duplicate", "reorder", "rate"})
+WITH_CLIENTS = frozenset({"cut-clients", "reset", "lose-reply"})
+# {fault: the count that proves it}
+PROOFS = {
+    "cut": "held_bytes",
+    "delay": "delayed_bytes",
+    "loss": "dropped",
+    "duplicate": "duplicated",
+    "reorder": "reordered",
+    "rate_bytes_s": "queued",
+    "lose-reply": "lost_replies",
+}
 SEEN_WITHIN_S = 2.0
-POLL_S = 0.05
+POLL_S = 0.02
+# Long enough for a side container to start, and for pings through the longest delay.
+ANSWERS_WITHIN_S = 60.0
+# A shaper that stands still cuts every link that it serves.
+STANDS_STILL_S = 10.0
+WATCH_S = 0.5
+# No poll opens a connection between resets that follow each other within this time.
+BETWEEN_RESETS_S = 0.4
+
+T = TypeVar("T")
 
 
-class ContainerLinks:
-    """Verbs and facts are as nemesis/nemesis.py has them.
+class Network:
+    """A running shaper. The verbs of faults are those of HasNetwork."""
 
-    sides: the shell for cuts, and that for delays, since cuts must not wait for pings
-    """
+    def __init__(self, process: asyncio.subprocess.Process, ended: Callable[[ClusterError], None]) -> None:
+        self.pid = process.pid
+        self._ended = ended
+        self._watching: asyncio.Task[None] | None = None
+        self._pipe = Pipe(process, "the process that shapes packets", ended=self._fail)
+        self._of_clients: set[tuple[Pair, str]] = set()  # the faults on their links
+        self._polls: dict[asyncio.Future[None], str] = {}  # {a poll in flight: its node}
+        # {node: when it was last polled}, and {node: when its clients' connections were last reset}
+        self._polled_s: dict[str, float] = {}
+        self._reset_s: dict[str, float] = {}
 
-    def __init__(self, sides: tuple[Shell, Shell], seed: int) -> None:
-        self.sides = sides
-        self.cuts, self.delays = Cuts(sides[0]), Delays(sides[1], seed)
+    @classmethod
+    async def start(
+        cls,
+        seed: int,
+        *,
+        delay_ms: float = 0.0,
+        ended: Callable[[ClusterError], None] = lambda error: None,
+        command: Sequence[str] = COMMAND,
+        program: bytes = b"",
+    ) -> Network:
+        """Start the shaper. Raises ClusterError.
+
+        delay_ms: one way between any two nodes, at all times
+        ended:    called if the shaper dies or stands still
+        program:  what the command reads first
+        """
+        process = await asyncio.create_subprocess_exec(
+            *command,
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=asyncio.subprocess.STDOUT,
+            env=python_env(os.environ),
+            limit=LINE_BYTES,
+            start_new_session=True,
+        )
+        assert process.stdin is not None
+        process.stdin.write(program)
+        network = cls(process, ended)
+        try:
+            await network.ask("configure", seed=seed, delay_ms=delay_ms)
+        except BaseException:
+            await network.close()
+            raise
+        network._watching = asyncio.create_task(network._watch())
+        return network
 
     async def close(self) -> None:
-        for side in self.sides:
-            await side.close()
+        """End the shaper, and with it all faults."""
+        watching, self._watching = self._watching, None
+        if watching:
+            watching.cancel()
+        await self._pipe.close(STANDS_STILL_S)
 
-    async def move(self, places: Mapping[str, Place], others: Collection[str]) -> None:
-        """Note where the running containers are now, so that every fault goes on there. others: as of Cuts.move"""
-        await self.cuts.move(places, others)
-        await self.delays.move(places)
+    async def move(self, ends: Mapping[str, End], others: Collection[str] = ()) -> None:
+        """Say where the ends are now; their faults go on there. others: addresses of containers that are no ends"""
+        await self.ask("move", ends={name: asdict(end) for name, end in ends.items()}, others=list(others))
 
     async def still_harmed(self) -> list[str]:
-        return [*await self.cuts.still_cut(), *self.delays.still_delayed()]
+        harmed = await self.ask("harmed")
+        return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in harmed.items()]
 
-    async def cut(self, links: Sequence[Pair]) -> Facts:
-        await self.cuts.cut(links)
+    async def poll(self, node: str, ask: Callable[[], Awaitable[T]]) -> T | None:
+        """Ask a node a question of the harness. Return None instead while the clients' link to it is harmed, where
+        the question would pass for proof."""
+        if reset_s := self._reset_s.get(node):
+            await asyncio.sleep(reset_s + BETWEEN_RESETS_S - time.monotonic())
+        if reset_s != self._reset_s.get(node) or any(node in link for link, _ in self._of_clients):
+            return None
+        done = asyncio.get_running_loop().create_future()
+        self._polls[done] = node
+        try:
+            return await ask()
+        finally:
+            del self._polls[done]
+            self._polled_s[node] = time.monotonic()
+            done.set_result(None)
+
+    async def harm(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> None:
+        """Begin faults, after the polls that are in flight on these links."""
+        polled = [link for link in links if CLIENTS in link]
+        self._of_clients |= {(link, fault) for link in polled for fault in faults}
+        await self._after_polls({end for link in polled for end in link})
+        await self.ask("harm", links=list(links), faults=dict(faults))
+
+    async def heal(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
+        """End faults; return their counts."""
+        await self.ask("heal", links=list(links), faults=list(faults))
+        self._of_clients -= {(link, fault) for link in links for fault in faults}
+        return await self.counts(links, faults)
+
+    async def counts(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
+        """Return {"a->b": what these faults have counted since they began}."""
+        facts = {f"{a}->{b}": {PROOFS[fault]: 0 for fault in faults} for a, b in links}
+        for fault in faults:
+            counted = await self.ask("counts", links=list(links), fault=fault)
+            for (a, b), counts in zip(links, counted, strict=True):
+                facts[f"{a}->{b}"] |= counts
+        return facts
+
+    async def proven(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> Facts:
+        """Begin faults; return their counts once each has hit a packet, or after SEEN_WITHIN_S."""
+        await self.harm(links, faults)
         deadline_s = time.monotonic() + SEEN_WITHIN_S
         while True:
-            facts = await self._held(links)
-            if any(fact["held_bytes"] for fact in facts.values()) or time.monotonic() > deadline_s:
+            facts = await self.counts(links, faults)
+            seen = all(any(counts[PROOFS[fault]] for counts in facts.values()) for fault in faults)
+            if seen or time.monotonic() > deadline_s:
                 return facts
             await asyncio.sleep(POLL_S)
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
-        await self.cuts.mend(links)
-        return await self._held(links)
+    async def reset(self, links: Sequence[Pair]) -> Facts:
+        """End connections at the second end of each link, but never at the clients: they are to see a reset."""
+        once = {frozenset(link): link for link in reversed(links)}.values()
+        at: dict[str, dict[str, str]] = {}  # {node: {peer: their link}}
+        for a, b in once:
+            node, peer = (a, b) if b == CLIENTS else (b, a)
+            at.setdefault(node, {})[peer] = f"{a}->{b}"
+        polled = [node for node, peers in at.items() if CLIENTS in peers]
+        self._reset_s |= dict.fromkeys(polled, time.monotonic())
+        await self._after_polls(polled)
+        facts = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
+        for node, peers in at.items():
+            polled_s = time.monotonic() if node in self._polls.values() else self._polled_s.get(node, 0)
+            counts = await self.ask("reset", node=node, peers=list(peers), polled_s=polled_s)
+            facts |= {peers[peer]: {"reset_connections": count} for peer, count in counts.items()}
+        return facts
 
-    async def _held(self, links: Sequence[Pair]) -> Facts:
-        held_bytes = await self.cuts.held_bytes(links)
-        return {f"{a}->{b}": {"held_bytes": count} for (a, b), count in held_bytes.items()}
+    async def ask(self, verb: str, **arguments: Any) -> Any:
+        return await self._pipe.ask(verb, timeout_s=ANSWERS_WITHIN_S, **arguments)
+
+    async def _after_polls(self, nodes: Collection[str]) -> None:
+        if polls := [poll for poll, node in self._polls.items() if node in nodes]:
+            await asyncio.wait(polls, timeout=SEEN_WITHIN_S)
+
+    async def _watch(self) -> None:
+        try:
+            while True:
+                await asyncio.sleep(WATCH_S)
+                await self._pipe.ask("harmed", timeout_s=STANDS_STILL_S)
+        except ClusterError as error:
+            self._fail(error)
+
+    def _fail(self, error: ClusterError) -> None:
+        if self._watching:
+            self._ended(error)
+
+
+class HasNetwork:
+    """A base for clusters with a Network. Verbs and facts are as nemesis/nemesis.py has them."""
+
+    _network: Network | None = None
+
+    @property
+    def _shaper(self) -> Network:
+        if self._network is None:
+            raise ClusterError("faults of links need a running cluster")
+        return self._network
+
+    async def cut(self, links: Sequence[Pair], kind: str = "packets") -> Facts:
+        return await self._shaper.proven(links, {"cut": kind})
+
+    async def mend(self, links: Sequence[Pair]) -> Facts:
+        return await self._shaper.heal(links, ["cut"])
+
+    async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+        return await self.cut(links, "messages")
+
+    async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
+        return await self.mend(links)
+
+    async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
+        return await self._shaper.proven(links, how)
+
+    async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
+        return await self._shaper.heal(links, which)
+
+    async def reset(self, links: Sequence[Pair]) -> Facts:
+        return await self._shaper.reset(links)
+
+    async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
+        facts = await self._shaper.proven([(b, a) for a, b in links], {"lose-reply": share})
+        return {f"{a}->{b}": facts[f"{b}->{a}"] for a, b in links}
+
+    async def keep_replies(self, links: Sequence[Pair]) -> Facts:
+        facts = await self._shaper.heal([(b, a) for a, b in links], ["lose-reply"])
+        return {f"{a}->{b}": facts[f"{b}->{a}"] for a, b in links}
 
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
-        return await self._measured(links, self.delays.delay(links, extra_ms, jitter_ms))
+        return await self._measured(links, lambda: self._shaper.harm(links, {"delay": [extra_ms, jitter_ms]}))
 
     async def undelay(self, links: Sequence[Pair]) -> Facts:
-        return await self._measured(links, self.delays.undelay(links))
+        return await self._measured(links, lambda: self._shaper.heal(links, ["delay"]))
 
-    async def _measured(self, links: Sequence[Pair], change: Awaitable[None]) -> Facts:
+    async def _measured(self, links: Sequence[Pair], change: Callable[[], Awaitable[object]]) -> Facts:
         """Measure round trips before and after a change, and count the delayed bytes."""
-        before = await self.delays.round_trips_ms(links)
-        await change
-        trips = zip(links, before, await self.delays.round_trips_ms(links), strict=True)
-        delayed = await self.delays.delayed_bytes(links)
+        before = await self._shaper.ask("round_trips_ms", links=list(links))
+        await change()
+        after = await self._shaper.ask("round_trips_ms", links=list(links))
+        facts = await self._shaper.counts(links, ["delay"])
         return {
-            f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now, "delayed_bytes": delayed[a, b]}
-            for (a, b), then, now in trips
+            f"{a}->{b}": {"rtt_before_ms": then, "rtt_ms": now} | facts[f"{a}->{b}"]
+            for (a, b), then, now in zip(links, before, after, strict=True)
         }

@@ -28,8 +28,8 @@ from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
+from crosswind.clusters.netns.container_links import ContainerLinks
 from crosswind.clusters.netns.cuts import Place
-from crosswind.clusters.netns.network import ContainerLinks
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.layout import Layout

@@ -1,0 +1,27 @@
+"""Runs the shaper until its stdin ends."""
+
+import asyncio
+import os
+import resource
+from typing import Any
+
+from crosswind.clusters.machine.pipe import serve, standard_streams
+from crosswind.clusters.netns.shaper.verbs import Shaper
+
+
+def _crash(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """End at once: a shaper that went on after an error could cut links unnoticed."""
+    os.write(2, f"{context.get('exception') or context['message']!r}\n".encode())
+    os._exit(1)
+
+
+async def main() -> None:
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    asyncio.get_running_loop().set_exception_handler(_crash)
+    requests, tell = await standard_streams()
+    await serve(requests, Shaper(), tell)
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

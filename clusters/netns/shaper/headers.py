@@ -1,0 +1,68 @@
+"""Reads the headers of IPv4 and IPv6 packets."""
+
+from __future__ import annotations
+
+import struct
+from ipaddress import ip_address
+from socket import IPPROTO_ICMP, IPPROTO_ICMPV6, IPPROTO_IGMP, IPPROTO_TCP, IPPROTO_UDP
+
+# The payload of the shaper's own pings.
+PROBE = b"crosswind probe."
+SYN, RST = 0x02, 0x04
+# {protocol: the types of an echo request and of its reply}
+ECHO = {IPPROTO_ICMP: (8, 0), IPPROTO_ICMPV6: (128, 129)}
+
+
+class Headers:
+    """What the beginning of a packet of `size` bytes says.
+
+    payload:    the bytes of the system's data
+    flow:       the same for all packets in one direction of a TCP connection; empty for other protocols
+    is_control: the kernel's own messages, such as ICMP errors and neighbour discovery
+    """
+
+    def __init__(self, data: bytes, size: int) -> None:
+        if data[0] >> 4 == 4:
+            start, protocol, self._addresses = 4 * (data[0] & 0x0F), data[9], data[12:20]
+        else:
+            start, protocol, self._addresses = 40, data[6], data[8:40]
+        self._segment = segment = data[start : start + 24].ljust(24, b"\0")
+        self.flow, self.flags, self.is_probe, self.is_control = b"", 0, False, protocol == IPPROTO_IGMP
+        if protocol == IPPROTO_TCP:
+            self.flow, self.flags = self._addresses + segment[:4], segment[13]
+            start += 4 * (segment[12] >> 4)
+        elif protocol == IPPROTO_UDP:
+            start += 8
+        elif protocol in ECHO:
+            self.is_probe, self.is_control = segment[8:] == PROBE, segment[0] not in ECHO[protocol]
+        self.payload = max(0, size - start)
+
+    @property
+    def says_something(self) -> bool:
+        """Whether a program caused the packet: it is a datagram, has data, or opens a connection."""
+        return bool(self.payload or self.flags & SYN or not self.flow)
+
+    @property
+    def destination(self) -> str:
+        return str(ip_address(self._addresses[len(self._addresses) // 2 :]))
+
+    @property
+    def source_port(self) -> int:
+        return int.from_bytes(self._segment[:2], "big")
+
+    @property
+    def acknowledged(self) -> bytes:
+        return self._segment[8:12]
+
+    def as_reset(self) -> bytes:
+        """Return a packet that resets the TCP connection in this one's place."""
+        segment = struct.pack("!8s4xBB2x", self._segment, 5 << 4, RST)
+        segment += checksum(self._addresses + struct.pack("!HH", IPPROTO_TCP, 20) + segment) + bytes(2)
+        if len(self._addresses) == 8:  # the kernel fills in the length and the checksum
+            return struct.pack("!B7xBB2x", 0x45, 64, IPPROTO_TCP) + self._addresses + segment
+        return struct.pack("!B3xHBB", 0x60, 20, IPPROTO_TCP, 64) + self._addresses + segment
+
+
+def checksum(data: bytes) -> bytes:
+    """Return the Internet checksum (RFC 1071) of an even number of bytes."""
+    return (-int.from_bytes(data, "big") % 0xFFFF).to_bytes(2, "big")

@@ -1,0 +1,32 @@
+"""Makes sockets in the network namespace of an end."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import socket
+from pathlib import Path
+
+from crosswind.clusters.netns.ends import End
+
+CLONE_NEWNET = 0x40000000
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+class Namespace:
+    """An open namespace. Raises FileNotFoundError or ProcessLookupError if its process has ended."""
+
+    def __init__(self, end: End) -> None:
+        self._file = Path(end.namespace).open("rb", buffering=0)  # noqa: SIM115
+        if end.container and end.container not in (Path(end.namespace).parents[1] / "cgroup").read_text():
+            self.close()
+            raise ProcessLookupError("another process has the container's pid now")
+
+    def raw_socket(self, family: int, protocol: int) -> socket.socket:
+        """Return a socket that does not block. It stays in this namespace when the process moves on."""
+        if _LIBC.setns(self._file.fileno(), CLONE_NEWNET):
+            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+        return socket.socket(family, socket.SOCK_RAW | socket.SOCK_NONBLOCK, protocol)
+
+    def close(self) -> None:
+        self._file.close()

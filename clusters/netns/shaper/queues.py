@@ -1,0 +1,142 @@
+"""The kernel's queues (NFQUEUE) at one end. Packets stay in the kernel; we read their headers and give verdicts.
+
+pyroute2 lacks this protocol. Its messages are those of linux/netfilter/nfnetlink_queue.h.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import struct
+from collections.abc import Callable
+
+from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_NO_ENOBUFS, NLM_F_REQUEST, SOL_NETLINK
+
+from crosswind.clusters.netns.shaper.headers import Headers
+from crosswind.clusters.netns.shaper.namespace import Namespace
+from crosswind.clusters.netns.shaper.rules import REFUSED_MARK
+
+PACKET, VERDICT, CONFIG = 0x300, 0x301, 0x302
+ID, VERDICT_HEADER, MARK, PAYLOAD, FULL_LENGTH = 1, 2, 3, 10, 13
+COMMAND, PARAMETERS, MAX_LENGTH, MASK, FLAGS = 1, 2, 3, 4, 5
+BIND, COPY_PACKET, UNSEGMENTED = 1, 2, 4
+DROP, ACCEPT = 0, 1
+SO_RCVBUFFORCE = 33
+BUFFER_BYTES = 2**24
+HEADER_BYTES = 128
+MOST_PACKETS = 2**15  # in one queue
+BURST = 128  # packets that are read before other ends and timers have their turn
+_ATTRIBUTE = struct.Struct("HH")
+
+
+class Packet:
+    """A packet that waits for exactly one of accept, drop, refuse and reset. data: its beginning, or all of it."""
+
+    __slots__ = ("_id", "_queue", "_queues", "data", "size")
+
+    def __init__(self, queues: Queues, message: bytes) -> None:
+        found, offset = {}, 20
+        while offset < len(message):
+            length, kind = _ATTRIBUTE.unpack_from(message, offset)
+            found[kind] = message[offset + 4 : offset + length]
+            offset += (length + 3) & ~3
+        self._queues, self._queue, self._id = queues, message[18:20], found[ID][:4]
+        self.data = found[PAYLOAD]
+        self.size = int.from_bytes(found.get(FULL_LENGTH, b""), "big") or len(self.data)
+
+    def accept(self) -> None:
+        self._decide(ACCEPT)
+
+    def drop(self) -> None:
+        self._decide(DROP)
+
+    def refuse(self) -> None:
+        self._decide(ACCEPT, _attribute(MARK, "!I", REFUSED_MARK))
+
+    def repeat(self, headers: Headers) -> bool:
+        """Deliver a copy; return whether that was possible."""
+        return self.size == len(self.data) and self._queues.inject(self.data, headers.destination)
+
+    def reset(self, headers: Headers) -> None:
+        """Give both ends of its TCP connection a reset in its place."""
+        self._queues.inject(headers.as_reset(), headers.destination)
+        self.refuse()
+
+    def _decide(self, verdict: int, more: bytes = b"") -> None:
+        self._queues.send(VERDICT, self._queue, _attribute(VERDICT_HEADER, "!I4s", verdict, self._id) + more)
+
+
+class Queues:
+    """The queues of the end that has these addresses."""
+
+    def __init__(self, namespace: Namespace, addresses: list[str]) -> None:
+        self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
+        self._channel.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)  # a full buffer drops, like a switch's
+        for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
+            with contextlib.suppress(PermissionError):
+                self._channel.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
+        self._senders = {
+            address: namespace.raw_socket(
+                socket.AF_INET6 if ":" in address else socket.AF_INET, socket.IPPROTO_RAW
+            )
+            for address in addresses
+        }
+        self._takers: dict[bytes, Callable[[Packet], None]] = {}
+        asyncio.get_running_loop().add_reader(self._channel, self.read)
+
+    def listen(self, number: int, take: Callable[[Packet], None], *, exact: bool) -> None:
+        """Give a queue's packets to `take`.
+
+        exact: whole packets, as a wire would carry them. Otherwise the headers of up to 64 KB at a time, which is
+            many times faster
+        """
+        queue = struct.pack("!H", number)
+        settings = [
+            b"" if queue in self._takers else _attribute(COMMAND, "B3x", BIND),
+            _attribute(PARAMETERS, "!IB3x", 0xFFFF if exact else HEADER_BYTES, COPY_PACKET),
+            _attribute(MAX_LENGTH, "!I", MOST_PACKETS),
+            _attribute(MASK, "!I", UNSEGMENTED),
+            _attribute(FLAGS, "!I", 0 if exact else UNSEGMENTED),
+        ]
+        self._takers[queue] = take
+        self.send(CONFIG, queue, b"".join(settings))
+
+    def read(self) -> None:
+        """Hand on the packets that wait. Raises OSError if the kernel has refused a setting or a verdict."""
+        for _ in range(BURST):
+            try:
+                message = self._channel.recv(2**16 + 2**10)
+            except BlockingIOError:
+                return
+            kind, error = struct.unpack_from("4xH10xi", message)
+            if kind == PACKET:
+                self._takers[message[18:20]](Packet(self, message))
+            else:
+                with contextlib.suppress(FileNotFoundError):  # the packet went with its device
+                    raise OSError(-error, os.strerror(-error))
+
+    def send(self, kind: int, queue: bytes, attributes: bytes) -> None:
+        if self._takers:
+            header = struct.pack("IHH10x2s", 20 + len(attributes), kind, NLM_F_REQUEST, queue)
+            self._channel.send(header + attributes)
+
+    def inject(self, data: bytes, destination: str) -> bool:
+        """Deliver a packet if it is for this end alone; a broadcast would reach other links too."""
+        try:
+            return bool(self._senders[destination].sendto(data, (destination, 0)))
+        except (KeyError, OSError):
+            return False
+
+    def close(self) -> None:
+        """Drop the packets that wait. Later verdicts on them are ignored."""
+        asyncio.get_running_loop().remove_reader(self._channel)
+        self._takers.clear()
+        for each in (self._channel, *self._senders.values()):
+            each.close()
+
+
+def _attribute(kind: int, layout: str, *values: object) -> bytes:
+    value = struct.pack(layout, *values)
+    return _ATTRIBUTE.pack(4 + len(value), kind) + value

@@ -1,0 +1,169 @@
+"""The nftables rules of one end, which send the packets of some links to queues."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Collection, Mapping, Sequence
+from functools import cache
+from ipaddress import ip_address
+from typing import Any, NamedTuple
+
+from pyroute2.netlink import NETLINK_NETFILTER, NLM_F_APPEND, NLM_F_CREATE, NLM_F_EXCL
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
+from pyroute2.netlink.nfnetlink import nftsocket as nft
+from pyroute2.nftables.expressions import genex, verdict
+
+from crosswind.clusters.netns.ends import End
+from crosswind.clusters.netns.shaper.namespace import Namespace
+from crosswind.clusters.netns.shaper.netlink import encode, request
+
+TABLE = "crosswind"
+# A packet that leaves its queue with this mark is refused.
+REFUSED_MARK = 0x63770000
+HOOKS = {"input": 1, "output": 3}
+PRIORITY = -150  # before address translation and filters
+PROTOCOLS = {"tcp": socket.IPPROTO_TCP, "udp": socket.IPPROTO_UDP, "sctp": 132}
+# From linux/netfilter/nf_tables.h and its neighbours.
+NFPROTO_INET, NF_ACCEPT, TABLE_OWNER, BATCH_BEGIN, BATCH_END = 1, 1, 2, 16, 17
+NETWORK_HEADER, TRANSPORT_HEADER = 1, 2
+REJECT_RESET, REJECT_ICMP, PORT_UNREACHABLE = 1, 2, 1
+LOOPBACK = struct.pack("I", 1)
+
+Expressions = list[Any]
+
+
+class Rule(NamedTuple):
+    """peer: the address, or the published port, at the other end. queue: None lets the packets pass."""
+
+    chain: str
+    peer: str | tuple[str, int, bool]
+    queue: int | None
+
+
+def rules_for(
+    incoming: Mapping[int, End], outgoing: Mapping[int, End], containers: Collection[str]
+) -> list[Rule]:
+    """Return the rules of an end. incoming, outgoing: {queue: the other end of its link}.
+
+    What is sent to a published port arrives from the machine's address, so only the sender can tell its link.
+    containers: the addresses of all containers, whose own ports may have the same numbers
+    """
+    direct = [Rule("input", address, queue) for queue, end in incoming.items() for address in end.addresses]
+    published = [
+        Rule(chain, (protocol, port, ipv6), queue)
+        for chain, ends in (("input", incoming), ("output", outgoing))
+        for queue, end in ends.items()
+        for protocol, port, ipv6 in end.published
+    ]
+    passing = [Rule(chain, address, None) for address in sorted(containers) for chain in HOOKS if published]
+    return direct + passing + published
+
+
+class Table:
+    """A table that the kernel removes with our socket. No other process can change it. Raises OSError."""
+
+    def __init__(self, namespace: Namespace) -> None:
+        self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
+        self._channel.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2**22)
+        self._commit(_table())
+        # Kernels have nft_queue, or iptables' NFQUEUE, or both.
+        for self._native in (True, False):
+            try:
+                self._commit(_encoded(Rule("input", "0.0.0.0", 0), self._native) + _emptied())
+                break
+            except FileNotFoundError:
+                if not self._native:
+                    raise
+        self._rules: Sequence[Rule] = []
+
+    def replace(self, rules: Sequence[Rule]) -> None:
+        """Replace all rules in one step."""
+        if rules != self._rules:
+            self._commit(_emptied() + b"".join(_encoded(rule, self._native) for rule in rules))
+            self._rules = rules
+
+    def close(self) -> None:
+        self._channel.close()
+
+    def _commit(self, changes: bytes) -> None:
+        begin, end = (
+            encode(nfgen_msg(), kind, res_id=NFNL_SUBSYS_NFTABLES) for kind in (BATCH_BEGIN, BATCH_END)
+        )
+        request(self._channel, begin + changes + end)
+
+
+@cache
+def _table() -> bytes:
+    """Return the messages that make the table. A packet that leaves a queue goes on with the next chain."""
+    made = _change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
+    marked = _meta("MARK", struct.pack("I", REFUSED_MARK))
+    reset = [*_meta("L4PROTO", bytes([socket.IPPROTO_TCP])), genex("reject", {"type": REJECT_RESET})]
+    unreachable = [genex("reject", {"type": REJECT_ICMP, "icmp_code": PORT_UNREACHABLE})]
+    for chain, number in HOOKS.items():
+        for name, priority in ((chain, PRIORITY), (f"refuse-{chain}", PRIORITY + 1)):
+            hook = {"attrs": [("NFTA_HOOK_HOOKNUM", number), ("NFTA_HOOK_PRIORITY", priority)]}
+            made += _change(
+                nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=name, hook=hook, type="filter"
+            )
+        made += _append(f"refuse-{chain}", marked + reset) + _append(f"refuse-{chain}", marked + unreachable)
+    return made
+
+
+@cache
+def _emptied() -> bytes:
+    """Return the messages that remove the links' rules. Loopback always passes: duplicates arrive there."""
+    return b"".join(
+        _change(nft.nft_rule_msg, nft.NFT_MSG_DELRULE, 0, table=TABLE, chain=chain)
+        + _append(chain, _meta(device, LOOPBACK) + verdict(NF_ACCEPT))
+        for chain, device in (("input", "IIF"), ("output", "OIF"))
+    )
+
+
+@cache
+def _encoded(rule: Rule, native: bool) -> bytes:
+    outgoing = rule.chain == "output"  # in all headers, the destination follows the source
+    if isinstance(rule.peer, str):
+        address, ipv6 = ip_address(rule.peer).packed, ":" in rule.peer
+        match = _field(NETWORK_HEADER, (8 if ipv6 else 12) + outgoing * len(address), address)
+    else:
+        protocol, port, ipv6 = rule.peer
+        match = _meta("L4PROTO", bytes([PROTOCOLS[protocol]]))
+        match += _field(TRANSPORT_HEADER, 2 * outgoing, struct.pack("!H", port))
+    if rule.queue is None:
+        action = verdict(NF_ACCEPT)
+    elif native:
+        action = [genex("queue", {"num": rule.queue})]
+    else:
+        action = [genex("target", {"name": "NFQUEUE", "rev": 1, "info": struct.pack("HH4x", rule.queue, 1)})]
+    family = _meta("NFPROTO", bytes([socket.AF_INET6 if ipv6 else socket.AF_INET]))
+    return _append(rule.chain, family + match + action)
+
+
+def _change(of: Any, kind: int, how: int, **values: Any) -> bytes:
+    attributes = [(of.name2nla(name), value) for name, value in values.items()]
+    return encode(of(), NFNL_SUBSYS_NFTABLES << 8 | kind, how, nfgen_family=NFPROTO_INET, attrs=attributes)
+
+
+def _append(chain: str, expressions: Expressions) -> bytes:
+    how = NLM_F_CREATE | NLM_F_APPEND
+    return _change(
+        nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=expressions
+    )
+
+
+def _meta(key: str, value: bytes) -> Expressions:
+    return [genex("meta", {"dreg": 1, "key": nft.Meta[f"NFT_META_{key}"]}), _equals(value)]
+
+
+def _field(header: int, offset: int, value: bytes) -> Expressions:
+    return [
+        genex("payload", {"dreg": 1, "base": header, "offset": offset, "len": len(value)}),
+        _equals(value),
+    ]
+
+
+def _equals(value: bytes) -> Any:
+    return genex(
+        "cmp", {"sreg": 1, "op": nft.Cmp.NFT_CMP_EQ, "data": {"attrs": [("NFTA_DATA_VALUE", value)]}}
+    )
