@@ -6,9 +6,10 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.verdict import Validity
+from crosswind.harness import network
 from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.plan import Plan, subject
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.text import failure
 from crosswind.system.loading import word_of
@@ -32,17 +33,20 @@ def run(
     checks:   functions that judge the history, besides the workload's own check
     seed:     decides every random choice; None: that of --seed, or a drawn one
     shrink:   after a failure, look for the fewest faults that still show it
-    options:  further fields of crosswind.harness.plan.Plan, such as nodes=5 or time_limit_s=30
+    options:  further fields of crosswind.harness.plan.Plan, such as nodes=5, time_limit_s=30 or network="hosts"
     Raises PlanError for what the system does not support.
     """
     __tracebackhide__ = True
     try:
         seed = seed_of_test() if seed is None else seed
-        plan = Plan(
-            word_of(workload), _words(nemesis), seed, system=word_of(system), checks=_words(checks), **options
-        )
+        word = word_of(system)
+        if options.get("network") is None and subject(word).has_networks:
+            options["network"] = network.of_session()
+        plan = Plan(word_of(workload), _words(nemesis), seed, system=word, checks=_words(checks), **options)
     except PlanError as error:
         raise error.with_traceback(None) from None
+    if plan.network == network.HOSTS and plan.references:
+        network.move_test()
     result = run_plan(plan, Path.cwd() / RUNS)
     if shrink and result.validity is Validity.NO:
         from crosswind.harness.search.repeat import shrink_result

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from random import SystemRandom
 
 from crosswind.harness.errors import PlanError
@@ -19,8 +20,10 @@ SEED_VARIABLE = "CROSSWIND_SEED"
 
 # The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.
 FLAGS: dict[str, str] = {}
-# What the plugin tells tests that start runs themselves: "seed" as the options give it, and "test", the current one.
+# What the plugin tells tests that start runs themselves: the options "seed" and "network", and the current "test".
 SESSION: dict[str, str] = {}
+# While a test runs: the function that ends it, and has it run again among hosts (plugin/moving.py).
+MOVE_TEST: list[Callable[[], None]] = []
 
 
 def flag(name: str) -> str:

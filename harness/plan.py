@@ -14,7 +14,7 @@ from typing import Any, cast
 from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.process.wall_clocks import check as check_clocks
-from crosswind.harness.defaults import CONCURRENCY, NODES, RATE, SEED_VARIABLE, SESSION, TIME_LIMIT_S, flag
+from crosswind.harness.defaults import CONCURRENCY, NODES, RATE, SESSION, TIME_LIMIT_S, flag
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.protocols import System
 from crosswind.nemesis import AIMABLE, NEMESES
@@ -52,6 +52,7 @@ class Plan:
     consistency:  what transactions must satisfy (checkers.transactions.MODELS); None: strict-serializable
     schedule:     a file with the faults and their times, or a run directory; None: they are drawn. It decides
                   the nemeses
+    network:      "hosts", "proxies" or "auto"; None: as the system says. The plan keeps the one that is used
     """
 
     workload: str
@@ -68,6 +69,7 @@ class Plan:
     consistency: str | None = None
     schedule: str | None = None
     checks: tuple[str, ...] = ()
+    network: str | None = None
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cluster", full_name(self.cluster))
@@ -94,6 +96,7 @@ class Plan:
             if ":" in word and word.partition(":")[2] not in aims:
                 raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
         self._check_numbers()
+        object.__setattr__(self, "network", self.subject.network(self))
         self.subject.check(self)
 
     def _check_nemeses(self) -> None:
@@ -221,16 +224,24 @@ class Plan:
     @property
     def loadable(self) -> bool:
         """Return whether its words alone give this plan again. Otherwise only the test that made it can."""
+        return all(word.loadable for word in self.references)
+
+    @property
+    def references(self) -> list[Reference]:
+        """Return the classes, functions and objects that a test has passed."""
         words = (self.system, self.workload, *self.nemeses, *self.checks)
-        return all(word.loadable for word in words if isinstance(word, Reference))
+        return [word for word in words if isinstance(word, Reference)]
 
     @property
     def command(self) -> str:
         """The command that repeats this run."""
         if not self.loadable:
+            kept = {name: value for name in ("network", "seed") if (value := getattr(self, name)) is not None}
             if "test" in SESSION:
-                return shlex.join(["pytest", SESSION["test"], f"{flag('seed')}={self.seed}"])
-            return f"{SEED_VARIABLE}={self.seed} {shlex.join(sys.orig_argv)}"
+                return shlex.join(
+                    ["pytest", SESSION["test"], *(f"{flag(name)}={kept[name]}" for name in kept)]
+                )
+            return shlex.join([*(f"CROSSWIND_{name.upper()}={kept[name]}" for name in kept), *sys.orig_argv])
         words = ["pytest", f"{flag('workload')}={self.workload}"]
         if named := [word for word in self.nemeses if self.schedule is None or is_own(word)]:
             words.append(f"{flag('nemesis')}={','.join(named)}")
@@ -249,6 +260,7 @@ class Plan:
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
         """Raises PlanError, or TypeError for a plan of another version."""
+        plan = {"network": "proxies", **plan}  # older plans do not say it
         return cls(
             **{**plan, "nemeses": tuple(plan.get("nemeses", ())), "checks": tuple(plan.get("checks", ()))}
         )

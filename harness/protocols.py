@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from crosswind.harness.clock import Clock
+from crosswind.harness.errors import PlanError
 from crosswind.nemesis import nemesis
 from crosswind.nemesis.nemesis import Facts, Nemesis, Step
 from crosswind.workloads.workload import Workload
@@ -119,10 +120,12 @@ class System(Protocol[C]):
     pace:         how many times as long as usual faults, the gaps between them and deadlines are
     least_time_s: how long a run with faults is by default, before the pace
     step_s:       how much of the pause between two faults a slow inject or heal may use up
+    has_networks: whether its nodes can run on hosts or behind proxies
     """
 
     least_time_s: float
     step_s: float
+    has_networks: bool = False
 
     @property
     def pace(self) -> float: ...
@@ -140,6 +143,14 @@ class System(Protocol[C]):
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         """Return {node: role}. Raises PlanError for a number of nodes that the system cannot have."""
+
+    def network(self, plan: Plan) -> str | None:
+        """Return "hosts" or "proxies"; None if the plan's cluster leaves no choice. Raises PlanError."""
+        if plan.network not in (None, "auto", "proxies"):
+            raise PlanError(
+                f"--network={plan.network}: only a system with `start` or `roles` has this option"
+            )
+        return None
 
     def check(self, plan: Plan) -> None:
         """Raise PlanError for a plan that the system does not support."""

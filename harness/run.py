@@ -6,7 +6,8 @@ import os
 import signal
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import leave
 from crosswind.harness.commands import pasteable
 from crosswind.harness.judge import judge
+from crosswind.harness.network import HOSTS, PROXIES, has_own_host
 from crosswind.harness.own_checks import OwnChecks, own_checks, with_own_verdicts
 from crosswind.harness.plan import Plan
 from crosswind.harness.trial import Progress, Trial
@@ -75,6 +77,24 @@ def _once(
     show: Callable[[Progress], None],
     schedule: Sequence[Step] | None = None,
     tuning: object = None,
+) -> Result:
+    __tracebackhide__ = True
+    run = partial(_in_this_process, plan, runs, show, schedule, tuning)
+    if plan.network != HOSTS or (plan.references and has_own_host()):
+        return run()
+    from crosswind.harness import inside
+
+    def without_plan() -> dict[str, Any]:
+        """Leave the plan behind, since its objects may hold connections after the run."""
+        __tracebackhide__ = True
+        result = run()
+        return {field.name: getattr(result, field.name) for field in fields(result) if field.name != "plan"}
+
+    return Result(plan, **inside.call(without_plan))
+
+
+def _in_this_process(
+    plan: Plan, runs: Path, show: Callable[[Progress], None], schedule: Sequence[Step] | None, tuning: object
 ) -> Result:
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
@@ -142,6 +162,8 @@ def _describe(crash: BaseException | None) -> str | None:
 
 def cluster_of(plan: Plan, scratch: Path) -> Any:
     """Make the plan's cluster, which is not simulated. scratch: an empty directory for it alone"""
+    if plan.network == HOSTS and not has_own_host():  # the caller could not reach hosts
+        plan = replace(plan, network=PROXIES)
     return plan.subject.cluster(plan, scratch)
 
 

@@ -18,8 +18,10 @@ from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.netns.hosts import probe
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.compose import ComposeCluster
+from crosswind.clusters.user.hosts import HostsCluster
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE, Layout, parts_of
 from crosswind.clusters.user.local import SystemCluster
 from crosswind.clusters.user.options import Options
@@ -28,6 +30,16 @@ from crosswind.harness.clock import Clock
 from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS, NODES
 from crosswind.harness.errors import PlanError, RehearsalError, known
 from crosswind.harness.load import Load
+from crosswind.harness.network import (
+    AUTO,
+    HOSTS,
+    PROXIES,
+    USE_SHELL,
+    can_move_test,
+    has_own_host,
+    is_local,
+    wanted,
+)
 from crosswind.harness.plan import Plan
 from crosswind.harness.protocols import Client, Slot, System
 from crosswind.harness.roll_call import RollCall
@@ -76,6 +88,7 @@ class Subject(System[Described]):
         if self.options.consistency is not None:
             known("consistency", self.options.consistency, list(MODELS))
         self.backend = backend_of(self.system)
+        self.has_networks = is_local(self.system)
 
     @property
     def pace(self) -> float:
@@ -93,7 +106,10 @@ class Subject(System[Described]):
     @cached_property
     def nemeses(self) -> list[str]:
         """Return those of our faults that can be injected."""
-        return supported(self.backend, self.system)
+        return self._nemeses_on(HOSTS if wanted(self.system, None) in (HOSTS, AUTO) else None)
+
+    def _nemeses_on(self, network: str | None) -> list[str]:
+        return supported(backend_of(self.system, network), self.system)
 
     def layout(self, nodes: int) -> Layout:
         """Return its nodes: so many, unless the class names them."""
@@ -109,7 +125,7 @@ class Subject(System[Described]):
         return self.name
 
     def supports(self, plan: Plan) -> str:
-        return f"{self.name} supports {', '.join(self.nemeses)}"
+        return f"{self.name} supports {', '.join(self._nemeses_on(plan.network))}"
 
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
@@ -146,14 +162,26 @@ class Subject(System[Described]):
             )
         return roles
 
+    def network(self, plan: Plan) -> str | None:
+        with_own_code = not plan.loadable or any(map(is_own, (plan.workload, *plan.nemeses, *plan.checks)))
+        network = wanted(self.system, plan.network, with_own_code=with_own_code)
+        if network not in (HOSTS, AUTO):
+            return network
+        why = probe.refusal() or _immovable(plan)
+        if why and network == HOSTS:
+            raise PlanError(f"--network=hosts --system={self.word}: {why}")
+        return PROXIES if why else HOSTS
+
     def check(self, plan: Plan) -> None:
         with self._refusing():
             check_installed(self.system)
             self._check_workload(plan)
+        able = self._nemeses_on(plan.network)
         for name in plan.faults():
-            if name in NEMESES and name not in self.nemeses:
+            if name in NEMESES and name not in able:
+                how = " without --network=hosts" * (name in self._nemeses_on(HOSTS))
                 raise PlanError(
-                    f"--nemesis={name} --system={self.word}: not supported; supported: {', '.join(self.nemeses)}"
+                    f"--nemesis={name} --system={self.word}: not supported{how}; supported: {', '.join(able)}"
                 )
         for flag, only in (("cluster", "local"), ("mutant", None), ("attach", False)):
             if (value := getattr(plan, flag)) != only:
@@ -209,7 +237,7 @@ class Subject(System[Described]):
 
     def cluster(self, plan: Plan, scratch: Path, **how: Any) -> Described:
         how |= {"disks": True} if plan.needs_disks else {}
-        return self.backend(
+        return backend_of(self.system, plan.network)(
             self.system, plan.seed, tuple(self.layout(plan.nodes).roles), data_dir=scratch, **how
         )
 
@@ -291,8 +319,20 @@ class _Phases:
             facts["roll_call"] = self._roll_call.facts
 
 
-def backend_of(system: Any) -> Backend:
+def _immovable(plan: Plan) -> str:
+    """Return why the objects of a plan cannot get to the hosts; "" if they can."""
+    from crosswind.harness.inside import uncopyable
+
+    for word in () if has_own_host() or can_move_test() else plan.references:
+        if why := uncopyable(word):
+            return f"{name_of(word)} cannot be copied into a process among the hosts ({why}); {USE_SHELL}"
+    return ""
+
+
+def backend_of(system: Any, network: str | None = None) -> Backend:
     """Return the kind of cluster that a system's class asks for."""
+    if network == HOSTS and is_local(system):
+        return HostsCluster
     return next((backend for way, backend in CLUSTERS.items() if hasattr(system, way)), SystemCluster)
 
 

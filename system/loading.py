@@ -59,6 +59,9 @@ class Reference(str):
     def __deepcopy__(self, memo: object) -> str:
         return str(self)
 
+    def __getstate__(self) -> dict[str, Any]:
+        return {"thing": self.thing, "loadable": self.loadable, "_pristine": self._pristine}
+
     def fresh(self) -> Any:
         """Return the object itself at first. A repeated run gets a copy of what it was before its first run."""
         if self._pristine is None:

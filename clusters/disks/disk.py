@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.disks import control
-from crosswind.clusters.disks.mounting import remove_dead
+from crosswind.clusters.disks.mounting import needs_user_namespace, remove_dead
 from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.process_tree import (
@@ -70,7 +70,7 @@ class Disk:
         enter = ["sh", "-c", 'cd "$0" && exec "$@"', str(self.path), *command]
         if self._joined is None:
             return enter
-        as_user = ["--preserve-credentials", "--user"] if os.geteuid() != 0 else []
+        as_user = ["--preserve-credentials", "--user"] if needs_user_namespace() else []
         return ["nsenter", f"--target={self._joined}", *as_user, "--mount", "--", *enter]
 
     def cut_power(self, *programs: subprocess.Popen[Any], torn: int | None = None) -> Lost:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import shutil
 import socket
@@ -13,17 +12,13 @@ from pathlib import Path
 from typing import Protocol
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import namespaces
 
 DEVICE = "/dev/fuse"
 KIND = "fuse.crosswind"
 HELPER = "fusermount3"
 IN_DOCKER = "`--device /dev/fuse --cap-add SYS_ADMIN`, and with AppArmor `--security-opt apparmor=unconfined`"
 CONFINED = "AppArmor may allow it only below your home directory, /tmp, /mnt or /media; use a directory (TMPDIR) there"
-
-# From <linux/mount.h> and <linux/sched.h>.
-_NOSUID, _NODEV, _REC, _SLAVE = 2, 4, 0x4000, 0x80000
-_DETACH = 2
-_NEWNS, _NEWUSER = 0x20000, 0x10000000
 
 
 class Way(Protocol):
@@ -54,14 +49,7 @@ class Direct:
         options = f"fd={device},rootmode=40000,user_id={os.getuid()},group_id={os.getgid()}"
         options += ",default_permissions,allow_other"
         try:
-            _call(
-                "mount",
-                b"crosswind",
-                os.fsencode(directory),
-                KIND.encode(),
-                _NOSUID | _NODEV,
-                options.encode(),
-            )
+            namespaces.mount(KIND, directory, options=options)
         except OSError:
             os.close(device)
             raise
@@ -69,7 +57,7 @@ class Direct:
         return device
 
     def unmount(self, directory: Path) -> None:
-        _call("umount2", os.fsencode(directory), _DETACH)
+        namespaces.unmount(directory)
 
 
 class Helped:
@@ -164,25 +152,12 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
 def enter_new_namespaces() -> None:
     """Get a view of our own on the mounts. An ordinary user needs a user namespace for that, in which it
     stays the same user."""
-    uid, gid = os.geteuid(), os.getegid()
-    _call("unshare", _NEWNS if uid == 0 else _NEWNS | _NEWUSER)
-    if uid != 0:
-        for file, text in (
-            ("setgroups", "deny"),
-            ("uid_map", f"{uid} {uid} 1"),
-            ("gid_map", f"{gid} {gid} 1"),
-        ):
-            Path("/proc/self", file).write_text(text, encoding="ascii")
-    # What we mount stays here; what others unmount disappears here too.
-    _call("mount", b"none", b"/", None, _REC | _SLAVE, None)
+    namespaces.unshare(namespaces.MOUNTS | (namespaces.USERS if needs_user_namespace() else 0))
 
 
-def _call(name: str, *arguments: bytes | int | None) -> None:
-    """Call a function of the C library. Python has `unshare` from 3.12 on, and no `mount`."""
-    exact = [ctypes.c_ulong(each) if isinstance(each, int) else each for each in arguments]
-    if getattr(ctypes.CDLL(None, use_errno=True), name)(*exact) != 0:
-        number = ctypes.get_errno()
-        raise OSError(number, os.strerror(number), name)
+def needs_user_namespace() -> bool:
+    """Return False for root, and among hosts, which have one already."""
+    return os.geteuid() != 0 and not namespaces.has("sys_admin")
 
 
 def _run(*command: str, env: dict[str, str] | None = None, pass_fds: list[int] | None = None) -> None:

@@ -56,6 +56,11 @@ class Disks:
         await asyncio.to_thread(self._disks[node].take)
         return self._disks[node].command(command)
 
+    async def namespace(self, node: str) -> str:
+        """Prepare a start as `command` does, and return the mount namespace that the node must join."""
+        await asyncio.to_thread(self._disks[node].take)
+        return f"/proc/{self.pid(node)}/ns/mnt"
+
     async def copy(self, node: str, files: Sequence[str], into: Path) -> None:
         """Copy files from the disk, as far as they exist."""
         if node not in self._disks:  # the cluster has not started

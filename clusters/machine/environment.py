@@ -6,8 +6,9 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+WEB_PROXIES = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy")
 # Variables that processes of a local cluster must not inherit: web proxies, and accounts of real clouds.
-_NOT_OURS = ("http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "aws_")
+_NOT_OURS = (*WEB_PROXIES, "aws_")
 
 
 def inherited_environment() -> Mapping[str, str]:

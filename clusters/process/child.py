@@ -13,8 +13,11 @@ import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import strays
 from crosswind.clusters.machine.process_tree import SIGNAL_OBEYED_S, Tree, descendants, send
+from crosswind.clusters.machine.supervisor_client import last_lines
+from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.process import reaper
 
 _PR_SET_PDEATHSIG, _PR_SET_CHILD_SUBREAPER = 1, 36
@@ -25,6 +28,7 @@ class Child:
     """A command that was started. Its output is appended to stdout.log and stderr.log in `directory`.
 
     on_exit(code): called when the command ends although nothing asked it to; the node's other processes are killed
+    host:     where it runs. There it may daemonise: after exit code 0, the node ends with its last process
     pid:      of the command
     code:     the command's exit code (negative: the signal), or None while it runs
     gone:     done when the last process has ended
@@ -39,8 +43,10 @@ class Child:
         directory: Path,
         keep_fds: Sequence[int],
         on_exit: Callable[[int], None],
+        *,
+        host: Host | None = None,
     ) -> None:
-        self._directory, self._on_exit = directory, on_exit
+        self._directory, self._on_exit, self._host = directory, on_exit, host
         self._loop = asyncio.get_running_loop()
         self.code: int | None = None
         self.gone: asyncio.Future[None] = self._loop.create_future()
@@ -48,9 +54,11 @@ class Child:
         directory.mkdir(parents=True, exist_ok=True)
         stdout, stderr = (directory / log for log in strays.LOGS)
         self._socket, theirs = socket.socketpair()
+        if host:
+            _prctl(_PR_SET_CHILD_SUBREAPER, 1)  # to adopt the host's process 1
         try:
             with theirs, stdout.open("ab") as out, stderr.open("ab") as err:
-                self._reaper = subprocess.Popen(
+                self._forked = subprocess.Popen(
                     argv,
                     env={**env, strays.MARK: str(directory.resolve())},
                     cwd=directory,
@@ -60,17 +68,21 @@ class Child:
                     pass_fds=keep_fds,
                     process_group=0,
                     # Safe here: the supervisor is single-threaded.
-                    preexec_fn=lambda: _fork_below_reaper(theirs.fileno(), keep_fds),  # noqa: PLW1509
+                    preexec_fn=lambda: _fork_below_reaper(theirs.fileno(), keep_fds, host),  # noqa: PLW1509
                 )
-        except BaseException:
+        except BaseException as error:
             self._socket.close()
+            if host and isinstance(error, subprocess.SubprocessError):
+                raise ClusterError(
+                    f"the host of {host.name} cannot start{last_lines(stderr, count=1)}"
+                ) from None
             raise
-        self.pid = int.from_bytes(self._socket.recv(_PID_BYTES))
+        self._reaper, self.pid = (int.from_bytes(self._socket.recv(_PID_BYTES)) for _ in range(2))
         self._loop.add_reader(self._socket, self._hear)
 
     def tree(self) -> Tree:
         """Return all processes of the node."""
-        return {} if self.gone.done() else descendants(self._reaper.pid)
+        return {} if self.gone.done() else descendants(self._reaper)
 
     def kill(self) -> None:
         """Kill all processes. The reaper kills those that are forked meanwhile."""
@@ -89,12 +101,17 @@ class Child:
 
     def _hear(self) -> None:
         if said := self._socket.recv(16):
-            self._ended(int(said))
+            if int(said) or self.expected or not self._host:
+                self._ended(int(said))
             return
         self._loop.remove_reader(self._socket)
         self._socket.close()
         self.gone.set_result(None)
-        if code := self._reaper.wait():
+        code = self._forked.wait()
+        if self._host:
+            code = os.waitstatus_to_exitcode(os.waitpid(self._reaper, 0)[1])
+            code = 128 - code if 128 < code < 128 + signal.NSIG else code
+        elif code:
             strays.kill_nodes_in(self._directory)
         if self.code is None:
             self._ended(code)
@@ -106,24 +123,46 @@ class Child:
             self._on_exit(code)
 
 
-def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int]) -> None:
+def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | None) -> None:
     """Fork, and return in the child, which goes on to run the command. The parent becomes the reaper.
 
     So the command does not wait for another Python to start, and Popen still reports why it cannot be run.
     """
+    if host:
+        _logged(host.enter)
+        if os.fork():
+            os._exit(0)
+        host.number_from(_outer_pid())
+    os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES))
     _prctl(_PR_SET_CHILD_SUBREAPER, 1)
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals() - {signal.SIGCHLD})
     if (pid := os.fork()) == 0:
+        os.write(supervisor, _outer_pid().to_bytes(_PID_BYTES))
+        if host:
+            _logged(host.finish)
         os.setpgid(0, 0)
         _prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         return
-    os.write(supervisor, pid.to_bytes(_PID_BYTES))
     os.dup2(supervisor, 0)
     for descriptor in keep_fds:
         os.close(descriptor)
     os.chdir("/")
     os.execv(sys.executable, [sys.executable, "-I", "-S", reaper.__file__, str(pid)])
+
+
+def _outer_pid() -> int:
+    """Return this process' id as the supervisor sees it."""
+    return int(Path("/proc/self").readlink().name) if sys.platform == "linux" else os.getpid()
+
+
+def _logged(step: Callable[[], None]) -> None:
+    """Write a step's error to the node's log, since Popen tells only that there was one."""
+    try:
+        step()
+    except OSError as error:
+        os.write(2, f"{error}\n".encode())
+        raise
 
 
 def _prctl(option: int, value: int) -> None:

@@ -23,6 +23,7 @@ from crosswind.clusters.machine.process_tree import (
     send,
     stopping,
 )
+from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.process.child import Child
 
 TERMINATE_S = 10.0
@@ -41,14 +42,28 @@ class Processes:
         self._keep_fds = tuple(keep_fds)
         self._children: dict[str, Child] = {}
 
-    async def restart(self, name: str, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Facts:
-        """Spawn, once a node of that name that was told to end has done so."""
+    async def restart(
+        self,
+        name: str,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        directory: Path,
+        host: Facts | None = None,
+    ) -> Facts:
+        """Spawn, once a node of that name that was told to end has done so. host: the fields of a Host"""
         last = self._children.get(name)
         if last and last.expected:
             await _until_gone(last, TERMINATE_S)
-        return self.spawn(name, argv, env, directory)
+        return self.spawn(name, argv, env, directory, Host(**host) if host else None)
 
-    def spawn(self, name: str, argv: Sequence[str], env: Mapping[str, str], directory: Path) -> Facts:
+    def spawn(
+        self,
+        name: str,
+        argv: Sequence[str],
+        env: Mapping[str, str],
+        directory: Path,
+        host: Host | None = None,
+    ) -> Facts:
         """Start a node, unless it runs. Its output is appended to stdout.log and stderr.log in `directory`.
         Facts: {"pid", "was_pid": the pid of its last start, or None}."""
 
@@ -57,7 +72,7 @@ class Processes:
 
         last = self._children.get(name)
         if last is None or last.code is not None:
-            self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit)
+            self._children[name] = Child(argv, env, directory, self._keep_fds, on_exit, host=host)
         return {"pid": self._children[name].pid, "was_pid": last.pid if last else None}
 
     async def pause(self, names: Sequence[str]) -> Facts:

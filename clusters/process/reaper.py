@@ -4,6 +4,7 @@
 
 It writes the command's exit code to the socket, and ends with the node's last process. When the other end of the
 socket closes, it kills them all. There is one for each node, so it imports as little as possible.
+On a host it is process 1, and ends with the exit code of the last process, which may be a daemon.
 """
 
 import os
@@ -12,21 +13,22 @@ import signal
 import sys
 
 
-def reap(supervisor: int, command: int) -> None:
-    """Collect children until none is left."""
+def reap(supervisor: int, command: int) -> int:
+    """Collect children until none is left. Return the exit code of the last."""
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)
-    command_runs = True
+    command_runs, code = True, 0
     while True:
         try:
             pid, status = os.waitpid(-1, os.WNOHANG)
+            code = os.waitstatus_to_exitcode(status) if pid else code
             if pid == command and command_runs:
                 command_runs = False
-                os.write(supervisor, b"%d" % os.waitstatus_to_exitcode(status))
+                os.write(supervisor, b"%d" % code)
         except ChildProcessError:
-            return
+            return code
         except ConnectionError:
             continue
         if pid:
@@ -43,6 +45,8 @@ def _kill_children(command: int | None) -> None:
         if command:
             os.killpg(command, signal.SIGKILL)
         return
+    if os.readlink("/proc/self") != str(os.getpid()):  # noqa: PTH115
+        sys.exit(1)  # a host that has no /proc of its own yet; the kernel ends its processes
     for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208
         try:
             with open(f"/proc/{pid}/stat", "rb") as stat:  # noqa: PTH123
@@ -53,4 +57,6 @@ def _kill_children(command: int | None) -> None:
 
 
 if __name__ == "__main__":
-    reap(0, int(sys.argv[1]))
+    last = reap(0, int(sys.argv[1]))
+    if os.getpid() == 1:
+        sys.exit(last if last >= 0 else 128 - last)

@@ -45,6 +45,14 @@ COMMANDS = (
         "run",
     ),
     Command(
+        "shell",
+        "a shell or a command among the hosts of a system's nodes",
+        "Run a shell, or the command after `--`, on the clients' host. See docs/hosts.md.",
+        "crosswind.harness.cli.shell",
+        "add_arguments",
+        "run",
+    ),
+    Command(
         "judge",
         "judge saved runs, or histories of any system",
         "Judge saved run directories again with their own checkers, or any history file with --model.",

@@ -95,6 +95,7 @@ def measure(word: str) -> list[str]:
             rate=RATE,
             concurrency=CONCURRENCY,
             time_limit_s=SECONDS,
+            network="proxies",
         )
     except PlanError:
         return ["–"] * len(MEASURED)

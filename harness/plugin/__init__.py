@@ -12,6 +12,7 @@ from collections.abc import Generator
 import pytest
 
 from crosswind.harness.defaults import MARK, SEED_VARIABLE, SESSION
+from crosswind.harness.plugin import moving
 from crosswind.harness.plugin.last_failed import failed_before
 from crosswind.harness.plugin.options import add_options, given
 
@@ -21,6 +22,14 @@ def pytest_load_initial_conftests(parser: pytest.Parser) -> None:
     """Add the flags after all other plugins and the initial conftest files have added theirs, so that a
     project that defines --seed itself keeps it."""
     add_options(parser)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_cmdline_main(config: pytest.Config) -> Generator[None, object, object]:
+    """Add the hooks for tests on hosts, before other plugins act on the options."""
+    told = os.environ.pop(moving.VARIABLE, None)
+    config.pluginmanager.register(moving.Inside(config, told) if told else moving.Outside())
+    return (yield)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -37,6 +46,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     seeds = item.config.getoption("crosswind_seed", None) or [os.environ.get(SEED_VARIABLE, "")]
     file = os.path.relpath(item.path, item.config.invocation_params.dir)
     SESSION.update(seed=seeds[-1], test=f"{file}::{item.nodeid.partition('::')[2]}")
+    networks = item.config.getoption("crosswind_network", None) or [os.environ.get("CROSSWIND_NETWORK")]
+    SESSION["network"] = networks[-1] or item.config.getini("crosswind_network")
     try:
         return (yield)
     finally:

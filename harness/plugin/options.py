@@ -124,6 +124,12 @@ OPTIONS = (
         " (`crosswind new mydb.py` writes an example)",
         asks=True,
     ),
+    Option(
+        "network",
+        str,
+        True,
+        "how nodes are connected: hosts, proxies, auto (default: as the system's class says)",
+    ),
     Option("check", str, True, "checks of your own for the history: FILE.py:name"),
     Option("consistency", str, True, "what transactions must satisfy (default strict-serializable)"),
     Option(

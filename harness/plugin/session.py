@@ -137,6 +137,13 @@ class RunSession:
         ]
         if rows:
             terminalreporter.section("crosswind")
+            networks = {row["network"] for row in rows}
+            if len(networks) > 1:
+                rows = [
+                    row | {"run": " on ".join(filter(None, (row["run"], row["network"])))} for row in rows
+                ]
+            elif None not in networks:
+                terminalreporter.write_line(f"network: {networks.pop()}")
             terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
 
 
@@ -216,6 +223,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
     report = result.directory / "report.html"
     return {
         "run": result.plan.id,
+        "network": result.plan.network,
         "verdict": result.validity.value,
         **result.counts,
         "leader_changes": result.leader_changes,

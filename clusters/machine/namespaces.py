@@ -1,0 +1,101 @@
+"""The system calls for Linux namespaces, mounts and capabilities that Python 3.11 lacks. They raise OSError."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+from pathlib import Path
+
+# From <linux/sched.h>, <linux/mount.h>, <linux/capability.h> and <linux/prctl.h>.
+MOUNTS, NAMES, IPC, USERS, PIDS, NETWORK = 0x20000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000
+NOSUID, NODEV, NOEXEC = 2, 4, 8
+_BIND, _RECURSIVE, _SLAVE, _DETACH = 0x1000, 0x4000, 0x80000, 2
+_CAPABILITIES = {"net_admin": 12, "net_raw": 13, "sys_chroot": 18, "sys_ptrace": 19, "sys_admin": 21}
+_CAPABILITY_VERSION = 0x20080522
+_PR_SET_PDEATHSIG, _PR_CAP_AMBIENT, _AMBIENT_RAISE, _AMBIENT_CLEAR = 1, 47, 2, 4
+
+_LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def unshare(kinds: int) -> None:
+    """Move this thread into new namespaces. Its mounts stay its own; what others unmount disappears here too."""
+    uid, gid = os.geteuid(), os.getegid()
+    _call("unshare", kinds)
+    if kinds & USERS:
+        for file, text in {
+            "setgroups": "deny",
+            "uid_map": f"{uid} {uid} 1",
+            "gid_map": f"{gid} {gid} 1",
+        }.items():
+            Path("/proc/self", file).write_text(text, encoding="ascii")
+    if kinds & MOUNTS:
+        _call("mount", "none", "/", None, _RECURSIVE | _SLAVE, None)
+
+
+def join(namespace: str) -> None:
+    """Move this thread into the namespace at this path."""
+    with Path(namespace).open("rb") as file:
+        _call("setns", file.fileno(), 0)
+
+
+def mount(kind: str, at: str | Path, flags: int = NOSUID | NODEV, options: str = "") -> None:
+    _call("mount", "crosswind", at, kind, flags, options)
+
+
+def bind(source: str | Path, at: str | Path) -> None:
+    _call("mount", source, at, None, _BIND | _RECURSIVE, None)
+
+
+def unmount(at: str | Path) -> None:
+    _call("umount2", at, _DETACH)
+
+
+def has(*capabilities: str) -> bool:
+    """Return whether this thread has these capabilities in its user namespace."""
+    effective = _capability_sets()[1][0]
+    return all(effective >> _CAPABILITIES[name] & 1 for name in capabilities)
+
+
+def become_admin() -> None:
+    """Let this process, and the programs that it executes, manage namespaces. It must have only one thread.
+
+    An ordinary user gets a user namespace for that, and stays the same user with the same access to files.
+    """
+    if has(*_CAPABILITIES):
+        return
+    unshare(USERS)
+    header, sets = _capability_sets()
+    sets[2] = sum(1 << number for number in _CAPABILITIES.values())  # the inheritable ones
+    _call("capset", header, sets)
+    for number in _CAPABILITIES.values():
+        _call("prctl", _PR_CAP_AMBIENT, _AMBIENT_RAISE, number, 0, 0)
+
+
+def resign() -> None:
+    """Keep the capabilities of `become_admin` from the program that this process executes next."""
+    _call("prctl", _PR_CAP_AMBIENT, _AMBIENT_CLEAR, 0, 0, 0)
+
+
+def end_with(parent: int) -> None:
+    """Have this process killed when its parent ends."""
+    _call("prctl", _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:
+        signal.raise_signal(signal.SIGKILL)
+
+
+def _capability_sets() -> tuple[ctypes.Array[ctypes.c_uint32], ctypes.Array[ctypes.c_uint32]]:
+    header, sets = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION, 0), (ctypes.c_uint32 * 6)()
+    _call("capget", header, sets)
+    return header, sets
+
+
+def _call(name: str, *arguments: object) -> None:
+    def convert(argument: object) -> object:
+        if isinstance(argument, (str, Path)):
+            return os.fsencode(argument)
+        return ctypes.c_ulong(argument) if isinstance(argument, int) else argument
+
+    if getattr(_LIBC, name)(*map(convert, arguments)) != 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number), name)

@@ -1,0 +1,109 @@
+"""One start of a node on its host: its name, its process ids, and the files that every machine has for itself."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+import sys
+import uuid
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from crosswind.clusters.machine import namespaces
+from crosswind.clusters.machine.namespaces import IPC, MOUNTS, NAMES, NODEV, NOEXEC, NOSUID, PIDS
+from crosswind.clusters.netns.hosts.inside import overlay
+
+TMP, RUN, SHARED_MEMORY = Path("/tmp"), Path("/run"), Path("/dev/shm")
+
+
+@dataclass(frozen=True, slots=True)
+class Host:
+    """Where a node starts. The methods run between fork and exec, and raise OSError.
+
+    joins:     the paths of its network namespace, and of the mount namespace that has its disk
+    directory: its working directory
+    tmp:       the directory that keeps what it writes to /tmp
+    hidden:    the directories of the other nodes, whose files and sockets would lead around the network
+    """
+
+    name: str
+    joins: Sequence[str]
+    directory: str
+    tmp: str
+    hidden: Sequence[str] = ()
+
+    def enter(self) -> None:
+        """Move this process onto the host. Its next child is the host's process 1."""
+        for namespace in self.joins:
+            namespaces.join(namespace)
+        namespaces.unshare(MOUNTS | NAMES | IPC | PIDS)
+        socket.sethostname(self.name)
+        overlay({Path("/etc/machine-id"): uuid.uuid5(uuid.NAMESPACE_DNS, self.name).hex + "\n"})
+        _show_interfaces()
+        for directory in filter(os.path.isdir, self.hidden):
+            namespaces.mount("tmpfs", directory)
+        needed = [Path(path) for path in (self.directory, sys.prefix, *os.get_exec_path())]
+        for place in (RUN, SHARED_MEMORY):
+            if place.is_dir() and not any(path.is_relative_to(place) for path in needed):
+                _empty(place)
+        _own_tmp(Path(self.tmp))
+        os.chdir(self.directory)
+
+    @staticmethod
+    def number_from(pid: int) -> None:
+        """Let pids follow this one. Otherwise all nodes have pid 2, and old pid files name processes that run."""
+        with contextlib.suppress(OSError):
+            Path("/proc/sys/kernel/ns_last_pid").write_text(str(pid))
+
+    @staticmethod
+    def finish() -> None:
+        """Prepare the process that executes the node's command."""
+        namespaces.mount("proc", "/proc", NOSUID | NODEV | NOEXEC)
+        namespaces.resign()
+
+
+def _show_interfaces() -> None:
+    """Make /sys list this host's interfaces, where the kernel allows it. The rest of /sys stays the machine's."""
+    with contextlib.suppress(OSError):
+        namespaces.mount("sysfs", TMP, NOSUID | NODEV | NOEXEC)
+        try:
+            for part in ("class/net", "devices/virtual/net"):
+                namespaces.bind(TMP / part, Path("/sys", part))
+        finally:
+            namespaces.unmount(TMP)
+
+
+def _empty(place: Path) -> None:
+    """Replace a directory by one in memory that has only its folders, such as /run/postgresql, as after a boot."""
+    with os.scandir(place) as entries:
+        folders = [entry.path for entry in entries if entry.is_dir(follow_symlinks=False)]
+    namespaces.mount("tmpfs", place)
+    for folder in folders:
+        Path(folder).mkdir()
+
+
+def _own_tmp(own: Path) -> None:
+    """Give the host its own /tmp, since servers put sockets and locks with fixed names there. It still shows the
+    machine's files and folders, which may be the test's."""
+    own.mkdir(parents=True, exist_ok=True)
+    own.chmod(0o1777)
+    machines = os.open(TMP, os.O_RDONLY)
+    namespaces.bind(own, TMP)
+    with os.scandir(f"/proc/self/fd/{machines}") as entries:
+        for entry in entries:
+            with contextlib.suppress(OSError):  # it is gone, or the node has something else of that name
+                _show(entry, TMP / entry.name)
+    os.close(machines)
+
+
+def _show(entry: os.DirEntry[str], at: Path) -> None:
+    if entry.is_symlink():
+        at.symlink_to(Path(entry).readlink())
+    elif entry.is_dir():
+        at.mkdir(exist_ok=True)
+        namespaces.bind(entry.path, at)
+    elif entry.is_file() and at.suffix not in (".lock", ".pid"):
+        at.touch()
+        namespaces.bind(entry.path, at)

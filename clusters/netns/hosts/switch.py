@@ -1,0 +1,146 @@
+"""The network of the hosts: a namespace for each node, joined with the clients' host by one bridge."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from crosswind.clusters.netns.ends import CLIENTS, End
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import namespaces
+from crosswind.clusters.netns.hosts import inside
+
+INTERFACE = "eth0"
+SUBNET = "10.77.0"
+# No host has this address. Many servers choose their own address by the default route.
+GATEWAY = f"{SUBNET}.254"
+_NUD_PERMANENT = 0x80
+
+
+class Switch:
+    """The hosts' network. It lasts until `close` or the end of this process, also while nodes are down.
+
+    ends: {node, or CLIENTS: its namespace and address}
+    """
+
+    def __init__(self) -> None:
+        self.ends: dict[str, End] = {}
+        self._held: list[int] = []
+
+    def open(self, nodes: Sequence[str]) -> None:
+        """Connect these nodes and the host of this process. Raises ClusterError."""
+        from pyroute2 import NetlinkError
+
+        if not inside.is_inside():
+            raise ClusterError(
+                "hosts can be reached only from among them; put `crosswind shell --` before the command"
+            )
+        try:
+            self._claim()
+            _in_new_thread(partial(self._wire, nodes))
+        except (OSError, NetlinkError) as error:
+            raise ClusterError(
+                f"the hosts cannot be connected: {error}; try `sudo modprobe -a veth bridge`"
+            ) from None
+        inside.publish({name: end.addresses[0] for name, end in self.ends.items()})
+
+    def close(self) -> None:
+        """Remove the network. Idempotent."""
+        if self.ends:
+            _in_new_thread(_unplug)
+            self.ends = {}
+        while self._held:
+            os.close(self._held.pop())
+
+    def dial(self, node: str, ports: Iterable[int]) -> None:
+        """Connect to a node's ports from its own host, where no fault is in the way. Raises OSError."""
+
+        def connect() -> None:
+            namespaces.join(self.ends[node].namespace)
+            for port in ports:
+                socket.create_connection((self.ends[node].addresses[0], port), timeout=1).close()
+
+        _in_new_thread(connect)
+
+    def _claim(self) -> None:
+        """Take the clients' host: an abstract socket's name exists once in each network namespace."""
+        with socket.socket(socket.AF_UNIX) as claim:
+            try:
+                claim.bind("\0crosswind-hosts")
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+                raise ClusterError(
+                    "another cluster runs on these hosts; end it first, or make both systems roles of one"
+                ) from None
+            self._held.append(claim.detach())
+
+    def _hold(self) -> int:
+        """Keep this thread's network namespace alive, and return its descriptor."""
+        self._held.append(os.open("/proc/thread-self/ns/net", os.O_RDONLY))
+        return self._held[-1]
+
+    def _wire(self, nodes: Sequence[str]) -> None:
+        from pyroute2 import IPRoute
+
+        _unplug()
+        spaces = {CLIENTS: self._hold()}
+        for name in nodes:
+            inside.new_network()
+            spaces[name] = self._hold()
+        numbers = {name: number for number, name in enumerate(nodes, 1)} | {CLIENTS: 100}
+        for name, number in numbers.items():
+            self.ends[name] = End(f"/proc/{os.getpid()}/fd/{spaces[name]}", (f"{SUBNET}.{number}",))
+        inside.new_network()
+        self._hold()
+        with IPRoute(groups=0) as links:
+            links.link("add", ifname="switch", kind="bridge", br_mcast_snooping=0, state="up")
+            bridge = socket.if_nametoindex("switch")
+            for name, number in numbers.items():
+                peer = {"ifname": INTERFACE, "net_ns_fd": spaces[name], "address": _mac(number)}
+                links.link("add", ifname=f"port{number}", kind="veth", peer=peer, master=bridge, state="up")
+        for name, number in numbers.items():
+            namespaces.join(self.ends[name].namespace)
+            _configure(number, [other for other in numbers.values() if other != number])
+
+
+def _configure(number: int, others: Sequence[int]) -> None:
+    """Set up the interface of this thread's host."""
+    from pyroute2 import IPRoute
+
+    index = socket.if_nametoindex(INTERFACE)
+    with IPRoute(groups=0) as host:
+        host.link("set", index=index, state="up")
+        host.addr("add", index=index, address=f"{SUBNET}.{number}", prefixlen=24, broadcast=f"{SUBNET}.255")
+        host.route("add", dst="0.0.0.0/0", gateway=GATEWAY)
+        host.route("add", dst="224.0.0.0/4", oif=index, scope="link")
+        # The kernel limits the entries that ARP learns, for all namespaces together, and then drops packets.
+        for other in others:
+            host.neigh(
+                "add", ifindex=index, dst=f"{SUBNET}.{other}", lladdr=_mac(other), state=_NUD_PERMANENT
+            )
+
+
+def _unplug() -> None:
+    """Remove the interface of the clients' host. The kernel would do it too late for the next cluster."""
+    from pyroute2 import IPRoute
+
+    for index, name in socket.if_nameindex():
+        if name == INTERFACE:
+            with IPRoute(groups=0) as host:
+                host.link("del", index=index)
+
+
+def _mac(number: int) -> str:
+    return f"02:77:00:00:00:{number:02x}"
+
+
+def _in_new_thread(work: Callable[[], None]) -> None:
+    """Call a function in a thread that may change its namespace, and in which pyroute2 may run its event loop."""
+    with ThreadPoolExecutor(1, "switch") as thread:
+        thread.submit(work).result()

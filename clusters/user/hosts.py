@@ -1,0 +1,79 @@
+"""Any system as local processes, each node on a host of its own (netns/hosts/)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import asdict
+from functools import cached_property, partial
+
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.netns.hosts.boot import Host
+from crosswind.clusters.netns.hosts.switch import Switch
+from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Network
+from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.user.local import DELAY_S, SystemCluster
+from crosswind.system.interface import Node
+
+
+class HostsCluster(HasNetwork, SystemCluster):
+    """A cluster for a process that is on the clients' host. With links=False, nodes have no delay between them."""
+
+    capabilities = Supervised.capabilities | BETWEEN_NODES | WITH_CLIENTS
+    has_client_links = True
+    bind_hint = ""
+
+    @cached_property
+    def _switch(self) -> Switch:
+        return Switch()
+
+    async def _connect(self) -> Facts:
+        delay_ms = DELAY_S * 1e3 if self._has_links else 0.0
+        self._network = await Network.start(self._seed, delay_ms=delay_ms, ended=self._fail)
+        self._switch.open(self.nodes)
+        await self._network.move(self._switch.ends)
+        await self._ask("open_processes")
+        book = {
+            name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}
+            for name, ports in self.layout.ports.items()
+        }
+        return {"real": book, "public": book}
+
+    async def stop(self) -> None:
+        try:
+            await super().stop()
+        finally:
+            network, self._network = self._network, None
+            if network:
+                await network.close()
+            self._switch.close()
+
+    async def _placed(self, name: str, command: Sequence[str]) -> Facts:
+        disk = [await self._disks.namespace(name)] if self._disks else []
+        host = Host(
+            name,
+            joins=[self._switch.ends[name].namespace, *disk],
+            directory=str(self._places[name].directory),
+            tmp=str(self._data_dir / f"{name}.tmp"),
+            hidden=[str(self._data_dir / other) for other in self.nodes if other != name],
+        )
+        return {"argv": command, "host": asdict(host)}
+
+    async def _look(self, name: str) -> bool | None:
+        return await self._shaper.poll(name, partial(super()._look, name))
+
+    async def _ready(self, node: Node) -> bool:
+        """While a fault is between the clients and the node, try its ports from its own host."""
+        ask = partial(super()._ready, node)
+        if isinstance(self._of_role(node.name, "ready"), str):
+            return await ask()
+        ready = await self._shaper.poll(node.name, ask)
+        if ready is None:
+            await asyncio.to_thread(self._switch.dial, node.name, self.layout.ports[node.name].values())
+        return ready is not False
+
+    async def bypasses(self) -> list[str]:
+        return []
+
+    async def still_harmed(self) -> list[str]:
+        return [*await super().still_harmed(), *await self._shaper.still_harmed()]

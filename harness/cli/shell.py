@@ -1,0 +1,78 @@
+"""`crosswind shell`: a shell, or one command, on the clients' host."""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import os
+import shutil
+import signal
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import namespaces
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.clusters.netns.hosts import inside, probe
+from crosswind.harness.defaults import NODES
+from crosswind.harness.errors import PlanError
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--system", metavar="X", help="start this system's nodes first: a name, or FILE.py:Name"
+    )
+    parser.add_argument(
+        "--nodes", metavar="N", type=int, choices=range(1, 10), help=f"how many (default {NODES})"
+    )
+    parser.add_argument("command", nargs="*", help="after `--`, what to run (default: $SHELL)")
+
+
+def run(options: argparse.Namespace) -> int:
+    """Become the command, among new hosts. Raises PlanError."""
+    program = options.command or [os.environ.get("SHELL") or "sh"]
+    if shutil.which(program[0]) is None:
+        raise PlanError(f"{program[0]}: no such program; to start a system's nodes, give --system")
+    if options.nodes and not options.system:
+        raise PlanError("--nodes needs --system")
+    if why := probe.refusal():
+        raise PlanError(why)
+    if options.system and inside.is_inside():
+        try:
+            return asyncio.run(_beside_nodes(options.system, options.nodes or NODES, program))
+        except ClusterError as error:
+            raise PlanError(f"--system={options.system}: {error}") from None
+    if options.system:
+        flags = [f"--system={options.system}", f"--nodes={options.nodes or NODES}"]
+        program = [sys.executable, "-P", "-m", "crosswind.harness.cli", "shell", *flags, "--", *program]
+    os.execve(sys.executable, inside.command(program, as_child=False), python_env(os.environ))
+
+
+async def _beside_nodes(word: str, nodes: int, program: Sequence[str]) -> int:
+    """Start a system, run the program to its end, and return its exit code."""
+    from crosswind.clusters.user.hosts import HostsCluster
+    from crosswind.harness.plan import subject
+    from crosswind.harness.system import Subject, check_installed
+
+    of = subject(word)
+    if not isinstance(of, Subject) or not of.has_networks:
+        raise ClusterError("only a system with `start` or `roles` can run on hosts")
+    check_installed(of.system)
+    with temporary() as scratch:
+        cluster = HostsCluster(of.system, 0, tuple(of.layout(nodes).roles), data_dir=Path(scratch))
+        await cluster.start()
+        try:
+            for node in map(cluster.node, cluster.nodes):
+                ports = "".join(f"{port} {address}  " for port, address in node.address.items())
+                print(f"{node.name}  {ports}{node.directory}", file=sys.stderr)
+            signal.signal(signal.SIGINT, lambda *_: None)  # Ctrl-C is meant for the program
+            parent = os.getpid()
+            process = await asyncio.create_subprocess_exec(
+                *program, preexec_fn=lambda: namespaces.end_with(parent)
+            )
+            code = await process.wait()
+            return code if code >= 0 else 128 - code
+        finally:
+            await cluster.stop()

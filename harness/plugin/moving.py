@@ -1,0 +1,137 @@
+"""Runs a test again in a pytest among the hosts as soon as it asks for them, and reports that outcome as its own.
+
+There the test has its fixtures and objects in the same process as its clients. Other tests stay where they are.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+
+from crosswind.harness.defaults import MOVE_TEST
+
+# Tells the pytest inside its one test, and the folder for its files.
+VARIABLE = "CROSSWIND_MOVED_TEST"
+REPORTS = "reports.jsonl"
+
+
+class Moved(pytest.fail.Exception):  # type: ignore[misc,name-defined]
+    """Ends a test outside. `except Exception` lets it pass, and a fixture raises it for each of its tests."""
+
+
+class Outside:
+    """The hooks of a pytest that a user has started."""
+
+    def __init__(self) -> None:
+        self._environment = dict(os.environ)  # before any fixture has changed it
+        self._asked = False
+        self._report: pytest.TestReport | None = None
+
+    def _move(self) -> NoReturn:
+        self._asked = True
+        raise Moved("this test continues among the hosts")
+
+    def _until_moved(self) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        MOVE_TEST.append(self._move)
+        try:
+            yield
+        except Moved:
+            self._asked = True
+        except (Exception, BaseExceptionGroup):
+            if not self._asked:
+                raise
+        finally:
+            MOVE_TEST.pop()
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        self._asked = False
+        yield from self._until_moved()
+        if self._asked:
+            vars(item)["runtest"] = self._move
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+        __tracebackhide__ = True
+        yield from self._until_moved()
+        if self._asked:
+            self._report = self._run_inside(item)
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, Any]:
+        outside = yield
+        report, self._report = self._report, None
+        if report is None:
+            return outside
+        report.nodeid, report.when, report.duration = outside.nodeid, "call", outside.duration
+        if isinstance(report.longrepr, list):  # the place and reason of a skip
+            report.longrepr = tuple(report.longrepr)
+        item.user_properties[:] = report.user_properties
+        return report
+
+    def _run_inside(self, item: pytest.Item) -> pytest.TestReport:
+        """Return the report that decides the test: that of a failure, else of a skip, else of the call."""
+        from crosswind.harness.inside import execute
+
+        config: Any = item.config
+        folder = config._tmp_path_factory.mktemp("hosts")
+        env = {key: value for key, value in self._environment.items() if not key.startswith("PYTEST_XDIST")}
+        env[VARIABLE] = json.dumps([str(item.path), _names(item), str(folder)])
+        (folder / REPORTS).touch()
+        with (folder / "output").open("w+", errors="replace") as output:
+            code = execute(
+                [sys.executable, "-m", "pytest", *map(str, config.invocation_params.args)],
+                env,
+                cwd=config.invocation_params.dir,
+                stdout=None if config.getoption("capture", "no") == "no" else output,
+                stderr=subprocess.STDOUT,
+            )
+            output.seek(0)
+            said = output.read()
+        reports: list[pytest.TestReport] = [
+            config.hook.pytest_report_from_serializable(config=config, data=json.loads(line))
+            for line in (folder / REPORTS).read_text().splitlines()
+        ]
+        if not reports or reports[-1].when != "teardown":
+            pytest.fail(
+                f"the pytest among the hosts ended with code {code} before this test did\n{said}", False
+            )
+        return max(reports, key=lambda report: (report.failed, report.skipped, report.when == "call"))
+
+
+class Inside:
+    """The hooks of a pytest that runs one test for another, with the same command line."""
+
+    def __init__(self, config: pytest.Config, told: str) -> None:
+        file, self._names, folder = json.loads(told)
+        self._config, self._reports = config, Path(folder, REPORTS)
+        config.args = [file]
+        # Workers, the debugger and the session's files belong to the pytest outside.
+        vars(config.option).update(numprocesses=0, dist="no", tx=[], usepdb=False, trace=False, pyargs=False)
+        vars(config.option).update(xmlpath=None, basetemp=Path(folder, "tmp"), lf=False, cacheclear=False)
+        config._inicache["cache_dir"] = str(Path(folder, "cache"))
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None, None, None]:
+        chosen = [item for item in items if _names(item) == self._names]
+        yield
+        items[:] = chosen
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        data = self._config.hook.pytest_report_to_serializable(config=self._config, report=report)
+        with self._reports.open("a") as file:
+            file.write(json.dumps(data, default=str) + "\n")
+
+
+def _names(item: pytest.Item) -> list[str]:
+    """Return the names that lead to a test within its file."""
+    return [node.name for node in item.listchain() if isinstance(node, (pytest.Class, pytest.Item))]
