@@ -10,8 +10,10 @@ from functools import cached_property, partial
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.netns.hosts.switch import Switch
+from crosswind.clusters.netns.hosts.unix_sockets import UnixSockets
 from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Network
 from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.proxies.harmless import Harmless
 from crosswind.clusters.user.local import DELAY_S, SystemCluster
 from crosswind.system.interface import Node
 
@@ -22,6 +24,7 @@ class HostsCluster(HasNetwork, SystemCluster):
     capabilities = Supervised.capabilities | BETWEEN_NODES | WITH_CLIENTS
     has_client_links = True
     bind_hint = ""
+    _watching: asyncio.Task[None] | None = None
 
     @cached_property
     def _switch(self) -> Switch:
@@ -33,6 +36,10 @@ class HostsCluster(HasNetwork, SystemCluster):
         self._switch.open(self.nodes)
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
+        said = getattr(self._system, "harmless", ())
+        harmless = Harmless([said] if isinstance(said, str) else said, self.layout.ports)
+        self._sockets = UnixSockets(self._switch.unix_tables, self._data_dir, harmless.unix)
+        self._watching = asyncio.create_task(self._sockets.watch())
         book = {
             name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}
             for name, ports in self.layout.ports.items()
@@ -40,6 +47,8 @@ class HostsCluster(HasNetwork, SystemCluster):
         return {"real": book, "public": book}
 
     async def stop(self) -> None:
+        if self._watching:
+            self._watching.cancel()
         try:
             await super().stop()
         finally:
@@ -73,7 +82,8 @@ class HostsCluster(HasNetwork, SystemCluster):
         return ready is not False
 
     async def bypasses(self) -> list[str]:
-        return []
+        self._sockets.look()
+        return list(self._sockets.seen.values())
 
     async def still_harmed(self) -> list[str]:
         return [*await super().still_harmed(), *await self._shaper.still_harmed()]

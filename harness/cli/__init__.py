@@ -45,6 +45,14 @@ COMMANDS = (
         "run",
     ),
     Command(
+        "doctor",
+        "what this machine allows, and the remedies",
+        "Try namespaces, FUSE, wrong clocks and Docker, and say how to allow what is refused. It changes nothing.",
+        "crosswind.harness.cli.doctor",
+        "add_arguments",
+        "run",
+    ),
+    Command(
         "shell",
         "a shell or a command among the hosts of a system's nodes",
         "Run a shell, or the command after `--`, on the clients' host. See docs/hosts.md.",

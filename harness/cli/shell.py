@@ -30,7 +30,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("command", nargs="*", help="after `--`, what to run (default: $SHELL)")
 
 
-def run(options: argparse.Namespace) -> int:
+def run(options: argparse.Namespace) -> int:  # noqa: RET503
     """Become the command, among new hosts. Raises PlanError."""
     program = options.command or [os.environ.get("SHELL") or "sh"]
     if shutil.which(program[0]) is None:

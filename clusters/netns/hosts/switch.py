@@ -26,10 +26,12 @@ class Switch:
     """The hosts' network. It lasts until `close` or the end of this process, also while nodes are down.
 
     ends: {node, or CLIENTS: its namespace and address}
+    unix_tables: {node: a descriptor of its /proc/net/unix}
     """
 
     def __init__(self) -> None:
         self.ends: dict[str, End] = {}
+        self.unix_tables: dict[str, int] = {}
         self._held: list[int] = []
 
     def open(self, nodes: Sequence[str]) -> None:
@@ -80,9 +82,9 @@ class Switch:
                 ) from None
             self._held.append(claim.detach())
 
-    def _hold(self) -> int:
-        """Keep this thread's network namespace alive, and return its descriptor."""
-        self._held.append(os.open("/proc/thread-self/ns/net", os.O_RDONLY))
+    def _hold(self, file: str = "ns/net") -> int:
+        """Keep a file of this thread open, and return its descriptor. That keeps a namespace alive."""
+        self._held.append(os.open(f"/proc/thread-self/{file}", os.O_RDONLY))
         return self._held[-1]
 
     def _wire(self, nodes: Sequence[str]) -> None:
@@ -92,7 +94,7 @@ class Switch:
         spaces = {CLIENTS: self._hold()}
         for name in nodes:
             inside.new_network()
-            spaces[name] = self._hold()
+            spaces[name], self.unix_tables[name] = self._hold(), self._hold("net/unix")
         numbers = {name: number for number, name in enumerate(nodes, 1)} | {CLIENTS: 100}
         for name, number in numbers.items():
             self.ends[name] = End(f"/proc/{os.getpid()}/fd/{spaces[name]}", (f"{SUBNET}.{number}",))

@@ -1,0 +1,68 @@
+"""Watches for Unix sockets between hosts. One in a directory that all hosts see leads around the network.
+
+The kernel lists both ends of a connection in the caller's network namespace, one of them with the listener's path.
+A connection that lasts is always seen, a short one only by chance.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+# The shortest pause between two looks, and their largest share of a core.
+PAUSE_S, SHARE = 0.01, 0.02
+_LISTENS, _DATAGRAMS = "00010000", "0002"
+
+
+class UnixSockets:
+    """The sockets that were seen so far.
+
+    tables:   {node: a descriptor of /proc/net/unix on its host}
+    private:  the directory that has the nodes' own
+    harmless: returns whether the system's class allows a path
+    seen:     {path: a sentence with the remedy}
+    """
+
+    def __init__(self, tables: Mapping[str, int], private: Path, harmless: Callable[[str], bool]) -> None:
+        self._tables, self._private, self._harmless = tables, private, harmless
+        self.seen: dict[str, str] = {}
+
+    async def watch(self) -> None:
+        """Look until cancelled."""
+        while True:
+            began_s = time.thread_time()
+            self.look()
+            await asyncio.sleep(max(PAUSE_S, (time.thread_time() - began_s) / SHARE))
+
+    def look(self) -> None:
+        sockets = {(node, *row) for node, table in self._tables.items() for row in _named(table)}
+        listeners = {path: node for node, path, flags, _ in sockets if flags == _LISTENS}
+        for node, path, _, kind in sockets:
+            if kind == _DATAGRAMS and len(self._tables) > 1:
+                self._note(path, f"{node} listens for datagrams")
+            elif path in listeners and (node, path, _LISTENS, kind) not in sockets:
+                self._note(path, f"{node} dials {listeners[path]}")
+
+    def _note(self, path: str, what: str) -> None:
+        if (
+            Path(path).is_socket()
+            and not Path(path).is_relative_to(self._private)
+            and not self._harmless(path)
+        ):
+            self.seen[path] = (
+                f"{what} at the Unix socket {path}, which no fault reaches; let nodes use the network, or add"
+                f" {f'unix:{path}'!r} to `harmless`"
+            )
+
+
+def _named(table: int) -> Iterator[tuple[str, str, str]]:
+    """Yield the path, flags and type of each socket that has a path."""
+    os.lseek(table, 0, os.SEEK_SET)
+    text = b"".join(iter(lambda: os.read(table, 1 << 16), b""))
+    for line in os.fsdecode(text).splitlines():
+        fields = line.split(maxsplit=7)
+        if len(fields) == 8 and fields[7].startswith("/"):
+            yield fields[7], fields[3], fields[4]
