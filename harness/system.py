@@ -175,6 +175,7 @@ class Subject(System[Described]):
     def check(self, plan: Plan) -> None:
         with self._refusing():
             check_installed(self.system)
+            self.options.check_exceptions()
             self._check_workload(plan)
         able = self._nemeses_on(plan.network)
         for name in plan.faults():

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cache
+from pkgutil import resolve_name
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
@@ -24,8 +26,8 @@ class Options:
     catch_up_s: float
     delivery: str | None
     consistency: str | None
-    uncertain: tuple[type[Exception], ...]
-    failed: tuple[type[Exception], ...]
+    _uncertain: tuple[type[Exception] | str, ...]
+    _failed: tuple[type[Exception] | str, ...]
 
     @classmethod
     def of(cls, system: Any) -> Options:
@@ -50,9 +52,21 @@ class Options:
             catch_up_s=_seconds(system, "catch_up_s") or max(CATCH_UP_S, 5 * (failover_s or 0)),
             delivery=delivery,
             consistency=getattr(system, "consistency", None),
-            uncertain=_exceptions(system, "uncertain"),
-            failed=_exceptions(system, "failed"),
+            _uncertain=_exceptions(system, "uncertain"),
+            _failed=_exceptions(system, "failed"),
         )
+
+    @property
+    def uncertain(self) -> tuple[type[Exception], ...]:
+        return _imported("uncertain", self._uncertain)
+
+    @property
+    def failed(self) -> tuple[type[Exception], ...]:
+        return _imported("failed", self._failed)
+
+    def check_exceptions(self) -> None:
+        """Import the exceptions that are given by name. Raises ClusterError."""
+        _ = self.uncertain, self.failed
 
     def timeout_of(self, method: str) -> float:
         """Return how long to wait for a client's method.
@@ -74,11 +88,30 @@ def _seconds(system: Any, name: str, most: float = 3600) -> float | None:
     return float(value)
 
 
-def _exceptions(system: Any, name: str) -> tuple[type[Exception], ...]:
+def _exceptions(system: Any, name: str) -> tuple[type[Exception] | str, ...]:
     value = getattr(system, name, ())
     kinds = tuple(value) if isinstance(value, (tuple, list, set, frozenset)) else (value,)
-    if not all(isinstance(kind, type) and issubclass(kind, BaseException) for kind in kinds):
+    if not all(_is_exception(kind) or (isinstance(kind, str) and "." in kind) for kind in kinds):
         raise ClusterError(
             f"{name} is {value!r}; expected classes of exceptions, such as {name} = (MyDbError,)"
         )
     return kinds
+
+
+@cache
+def _imported(name: str, kinds: tuple[type[Exception] | str, ...]) -> tuple[type[Exception], ...]:
+    """Replace names such as "mydb.Error" by classes. With names, a file loads although its library is missing."""
+    found = []
+    for kind in kinds:
+        try:
+            found.append(resolve_name(kind) if isinstance(kind, str) else kind)
+        except (ImportError, AttributeError, ValueError) as error:
+            why = " ".join(str(error).split())
+            raise ClusterError(f"{name} has {kind!r}: {why}; correct the name, or install it") from None
+        if not _is_exception(found[-1]):
+            raise ClusterError(f"{name} has {kind!r}; expected the name of a class of exceptions")
+    return tuple(found)
+
+
+def _is_exception(kind: object) -> bool:
+    return isinstance(kind, type) and issubclass(kind, BaseException)

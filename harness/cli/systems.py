@@ -72,16 +72,23 @@ def versions(requires: Mapping[str, str]) -> str:
 
 
 def version(name: str) -> str:
-    """Return the version of a program, a Python package or a file that has a link with its version beside it."""
-    if "/" in name:
-        said = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
-    elif shutil.which(name):
+    """Return the version of a program, a Python package or a file that has it in its path or beside it."""
+    # A script may take any argument as a reason to start a server, so only programs of the PATH and binaries run.
+    if shutil.which(name) and ("/" not in name or not _is_script(name)):
         done = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
         said = done.stdout + done.stderr
+    elif "/" in name:
+        said = " ".join(file.name for file in Path(name).parent.glob(f"{Path(name).stem}-*"))
+        said += " " + " ".join(re.findall(r"-\d[\d.]*/", str(Path(name).resolve())))
     else:
         said = metadata.version(name) if find_spec(name) else ""
     found = re.search(r"\d+(\.\d+)+", said)
     return found[0] if found else "of unknown version"
+
+
+def _is_script(path: str) -> bool:
+    with Path(path).open("rb") as file:
+        return file.read(2) == b"#!"
 
 
 def measure(word: str) -> list[str]:
