@@ -12,7 +12,7 @@ from crosswind.checkers.words import count
 # {nemesis: the state of its nodes}
 SILENCING = {"pause": "paused", "kill": "dead", "stop": "stopped", "power-off": "without power"}
 # Nemeses that work on the links between nodes. The last two also restart nodes.
-ONLY_LINKS = ("partition", "latency", "churn", "slow-ack")
+ONLY_LINKS = ("partition", "latency", "loss", "duplicate", "reorder", "rate", "churn", "slow-ack")
 ON_LINKS = (*ONLY_LINKS, "deposed", "bare-majority")
 
 
@@ -24,10 +24,24 @@ def refuted(history: History) -> Iterator[str]:
     on_links = next((fault.nemesis for fault in faults if fault.nemesis in ON_LINKS), None)
     for bypass in history.facts.get("bypasses", ()) if on_links else ():
         yield f"{on_links} is not proven: {bypass}"
+    yield from _only_at_clients(faults)
     served = [call for call in history.calls() if call.type == "ok"]
     for fault in faults:
         if fault.took_effect and fault.nemesis in SILENCING:
             yield from _served_meanwhile(history, fault, _during(served, fault, faults))
+
+
+def cuts_clients(fault: FaultWindow) -> bool:
+    """Return whether a fault parts a node from the clients, and not from its peers."""
+    return fault.nemesis == "partition" and "clients" in fault.target
+
+
+def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
+    """Keep a proven cut of the clients from standing in for cuts between nodes that held nothing back."""
+    for word in sorted({fault.word for fault in faults if fault.took_effect and cuts_clients(fault)}):
+        between = [fault for fault in faults if fault.word == word and not cuts_clients(fault)]
+        if between and not any(fault.took_effect for fault in between):
+            yield f"{word} is proven only between clients and nodes; between nodes: {between[0].summary}"
 
 
 def _during(calls: Sequence[Call], fault: FaultWindow, faults: Sequence[FaultWindow]) -> list[Call]:

@@ -56,6 +56,7 @@ NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}
 # Those that can be aimed at a role or a node, as in "kill:api". The others choose by the leader, or hit all.
 AIMABLE = (
     "partition",
+    *("loss", "duplicate", "reorder", "corrupt", "rate"),
     "pause",
     "kill",
     "stop",

@@ -25,6 +25,7 @@ from crosswind.nemesis.targets import (
     aimed_at,
     choose_nodes,
     drawn_pair,
+    ends_of,
     links_among,
     links_of,
     links_touching,
@@ -114,6 +115,8 @@ def _options(rng: Random) -> dict[str, float]:
 
 async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple[Link, ...], str]:
     """Return (nodes, links in both directions, note) of a step's target."""
+    if step.links:
+        return ends_of(step.links), step.links, ""
     everyone, pick = tuple(cluster.nodes), step.options["pick"]
     aimed = aimed_at(cluster, step.aim)
     if step.target == "all":

@@ -13,7 +13,8 @@ Link = tuple[str, str]
 Facts = dict[str, Any]
 # "packets": nothing passes from the first to the second, not even acknowledgements.
 # "messages": no message passes, but the connection's own acknowledgements and keepalives do.
-CutKind = Literal["packets", "messages"]
+# "refused": as "packets", but the sender is told, by a reset or an ICMP error.
+CutKind = Literal["packets", "messages", "refused"]
 Action = Literal["inject", "heal"]
 # Services that a cluster may run in addition to its nodes.
 SERVICES = ("gateway", "minio")
@@ -30,6 +31,8 @@ CAPABILITIES = (
     *("disk", "disk-log", "disk-files", "power", "clock", "clock-jump"),
     *SERVICES,
 )
+# Further capabilities, for more targets of `partition`. They change what a seed draws, so they are never assumed.
+FURTHER_CUTS = ("refuse", "split", "cut-clients")
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,15 @@ from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, st
 from crosswind.nemesis.evidence import conclude, count, never_injected, no_target, not_harmed
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanShape, Choices, Evidence, Facts, Link, Range, Setting, Step
-from crosswind.nemesis.targets import choose_nodes, drawn, links_among, links_of
+from crosswind.nemesis.targets import (
+    aimed_at,
+    choose_nodes,
+    drawn,
+    ends_of,
+    links_among,
+    links_of,
+    links_touching,
+)
 
 WEIGHTS = {"leader": 4, "all": 3, "one-link": 1}
 # Long enough for some packets to pass.
@@ -49,7 +57,7 @@ class PacketNemesis:
     on: Literal["nodes"] = "nodes"
     min_nodes: int = 2
     min_time_s: float = 3.0
-    targets: tuple[str, ...] = tuple(WEIGHTS)
+    targets: tuple[str, ...] = (*WEIGHTS, "one")
     checkers: tuple[str, ...] = ()
 
     @property
@@ -105,12 +113,15 @@ class PacketNemesis:
 
 
 async def _select(cluster: CanShape, step: Step) -> _Harm:
-    """Choose all links, the leader's links, or one of the leader's, in both directions."""
+    """Choose all links, one node's, the leader's, or one of the leader's, in both directions."""
+    if step.links:
+        return _Harm(ends_of(step.links), step.links, "")
     everyone, pick = tuple(cluster.nodes), step.options["pick"]
     if step.target == "all":
-        return _Harm(everyone, links_among(everyone), "")
-    chosen = await choose_nodes(cluster, "leader", pick)
-    if step.target == "leader":
+        aimed = aimed_at(cluster, step.aim)
+        return _Harm(aimed, links_touching(aimed, everyone), "")
+    chosen = await choose_nodes(cluster, "one" if step.target == "one" else "leader", pick, aim=step.aim)
+    if step.target != "one-link":
         links = tuple(link for node in chosen.nodes for link in links_of(node, everyone))
         return _Harm(chosen.nodes, links, chosen.note)
     # Few packets pass between two followers.

@@ -1,8 +1,7 @@
-"""Cuts links between control-plane nodes, in one direction or both.
+"""Cuts links, in one direction or both.
 
-Clients keep their links: a leader cut off from its peers still receives requests, and must not answer them
-from its own state alone. Among three voters, isolating one node is the same as isolating a majority, so
-there is no target for halves or majorities.
+With most targets, clients keep their links: a leader cut off from its peers still receives requests, and must not
+answer them from its own state alone.
 """
 
 from __future__ import annotations
@@ -26,11 +25,14 @@ from crosswind.nemesis.evidence import (
     shown,
 )
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanCut, Choices, CutKind, Evidence, Facts, Link, Setting, Step
+from crosswind.nemesis.nemesis import CLIENT, CanCut, Choices, CutKind, Evidence, Facts, Link, Setting, Step
+from crosswind.nemesis.splits import LEAST_NODES, SPLITS
 from crosswind.nemesis.targets import (
     aimed_at,
     choose_nodes,
+    drawn,
     drawn_pair,
+    ends_of,
     find_leader,
     links_among,
     links_of,
@@ -45,6 +47,21 @@ WEIGHTS = {
     "all-isolated": 2,
     "isolate-random": 1,
     "cut-one-link": 1,
+    "refused": 2,
+    "one-way-refused": 1,
+    "halves": 4,
+    "bridge": 2,
+    "ring": 2,
+    "clients": 1,
+    "one-way-clients": 1,
+    "clients-refused": 1,
+}
+NEEDS = {
+    "one-way-messages": frozenset({"cut-messages"}),
+    **dict.fromkeys(("refused", "one-way-refused"), frozenset({"refuse"})),
+    **dict.fromkeys(SPLITS, frozenset({"split"})),
+    **dict.fromkeys(("clients", "one-way-clients"), frozenset({"cut-clients"})),
+    "clients-refused": frozenset({"cut-clients", "refuse"}),
 }
 # Between followers only keepalives pass, every 500 ms: a shorter cut could leave no proof.
 SHORTEST_S = 0.8
@@ -68,19 +85,19 @@ class _Cut:
 class Partition:
     name = "partition"
     needs = frozenset({"cut"})
-    target_needs: Mapping[str, frozenset[str]] = {"one-way-messages": frozenset({"cut-messages"})}
+    target_needs: Mapping[str, frozenset[str]] = NEEDS
     on: Literal["nodes"] = "nodes"
     min_nodes = 2
     min_time_s = 3.0
     targets = tuple(WEIGHTS)
-    # For one-way targets: which node is cut off, and whether it cannot send (speak) or not receive (hear).
+    # of: which node is cut off, unless the target says so. cannot: for one-way targets, send (speak) or receive (hear).
     options: Mapping[str, Choices] = {"pick": PICK, "of": ("leader", "one"), "cannot": ("speak", "hear")}
     checkers: tuple[str, ...] = ()
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, shortest_s=SHORTEST_S)
-        needs = self.target_needs
-        weights = {of: n for of, n in WEIGHTS.items() if needs.get(of, frozenset()) <= set(setting.can)}
+        can = set(setting.can) - ({"split"} if len(setting.nodes) < LEAST_NODES else set())
+        weights = {of: n for of, n in WEIGHTS.items() if NEEDS.get(of, frozenset()) <= can}
         return steps(
             self.name,
             first,
@@ -123,13 +140,16 @@ async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
     while True:
         cut = await _select(cluster, step)
         in_use = any(src not in silenced and silenced.get(dst) != "down" for src, dst in cut.links)
-        if in_use or not cut.links or loop.time() >= deadline:
+        if in_use or step.links or not cut.links or loop.time() >= deadline:
             return cut
         await asyncio.sleep(targets.POLL_S)
 
 
 async def _select(cluster: CanCut, step: Step) -> _Cut:
     """Choose the links to cut: one direction for one-way targets, else both."""
+    kind: CutKind = "refused" if step.target.endswith("refused") else "packets"
+    if step.links:
+        return _Cut(ends_of(step.links), step.links, kind)
     everyone, pick = tuple(cluster.nodes), step.options["pick"]
     aimed = aimed_at(cluster, step.aim)
     if step.target == "all-isolated":
@@ -140,14 +160,27 @@ async def _select(cluster: CanCut, step: Step) -> _Cut:
         return _Cut(pair, links_among(pair), "packets")
     which = {"isolate-leader": "leader", "isolate-random": "one"}.get(step.target, step.options["of"])
     chosen = await choose_nodes(cluster, which, pick, aim=step.aim)
-    links = tuple(link for node in chosen.nodes for link in links_of(node, everyone))
-    if not step.target.startswith("one-way-"):
-        return _Cut(chosen.nodes, links, "packets", note=chosen.note)
-    end = 0 if step.options["cannot"] == "speak" else 1
-    links = tuple(link for link in links if link[end] in chosen.nodes)
-    if step.target == "one-way-packets":
-        return _Cut(chosen.nodes, links, "packets", note=chosen.note)
-    return _Cut(chosen.nodes, links, "messages", await _without_leader(cluster, links), chosen.note)
+    nodes, peers = chosen.nodes, everyone
+    if step.target in SPLITS and nodes:
+        order = _shuffled(aimed if len(aimed) >= LEAST_NODES else everyone, nodes[0], pick)
+        hit = order[: len(order) // 2] if step.target == "halves" else order
+        return _Cut(hit, SPLITS[step.target](order), kind, note=chosen.note)
+    if "clients" in step.target:
+        layout = getattr(cluster, "layout", None)  # of a user's system, whose clients may use only some nodes
+        served = [node for node in aimed if layout is None or node in layout.served]
+        nodes, peers = nodes if set(nodes) <= set(served) else drawn(served, pick, 1) or nodes, (CLIENT,)
+    links = tuple(link for node in nodes for link in links_of(node, peers))
+    if step.target.startswith("one-way-"):
+        end = 0 if step.options["cannot"] == "speak" else 1
+        links = tuple(link for link in links if link[end] in nodes)
+    if step.target == "one-way-messages":
+        return _Cut(nodes, links, "messages", await _without_leader(cluster, links), chosen.note)
+    return _Cut(nodes, links, kind, note=chosen.note)
+
+
+def _shuffled(nodes: Sequence[str], first: str, pick: float) -> tuple[str, ...]:
+    others = [node for node in nodes if node != first]
+    return (first, *Random(str(pick)).sample(others, len(others)))
 
 
 async def _without_leader(cluster: CanCut, links: Sequence[Link]) -> tuple[Link, ...]:

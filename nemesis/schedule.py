@@ -11,7 +11,16 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis import NEMESES, resolve
-from crosswind.nemesis.nemesis import CAPABILITIES, SERVICES, Choices, Nemesis, Range, Setting, Step
+from crosswind.nemesis.nemesis import (
+    CAPABILITIES,
+    FURTHER_CUTS,
+    SERVICES,
+    Choices,
+    Nemesis,
+    Range,
+    Setting,
+    Step,
+)
 from crosswind.nemesis.states import STATES
 
 Schedule = tuple[Step, ...]
@@ -118,7 +127,7 @@ def lacking(nemesis: Nemesis, capabilities: Collection[str] | None, target: str 
     """Return the capabilities that the nemesis, or one target of it, needs and that are missing here (None:
     none is)."""
     needs = nemesis.needs | nemesis.target_needs.get(target or "", frozenset())
-    return sorted(needs - set(CAPABILITIES if capabilities is None else capabilities))
+    return sorted(needs - set(CAPABILITIES + FURTHER_CUTS if capabilities is None else capabilities))
 
 
 def offers(capabilities: Sequence[str]) -> str:

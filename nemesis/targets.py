@@ -102,8 +102,14 @@ def drawn_pair(nodes: Sequence[str], pick: float, touching: Sequence[str] = ()) 
 
 
 def aimed_at(cluster: Cluster, aim: str) -> tuple[str, ...]:
-    """Return the nodes of a role, or the node of this name; all nodes for ""."""
+    """Return the nodes of a role, or the node, worker or service of this name; all nodes for ""."""
+    if aim in cluster.workers or aim in cluster.services:
+        return (aim,)
     return tuple(node for node in cluster.nodes if not aim or aim in (node, cluster.roles[node]))
+
+
+def ends_of(links: Sequence[Link]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(end for link in links for end in link))
 
 
 def links_touching(some: Sequence[str], nodes: Sequence[str]) -> tuple[Link, ...]:

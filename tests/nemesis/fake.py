@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from typing import Any, TypeVar
 
+from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import CAPABILITIES, CutKind, Facts, Link, Step
+from crosswind.nemesis.schedule import lacking
 
 NODES = ("cp-aws-1", "cp-gcp-1", "cp-azure-1")
 SERVICES = ("gateway", "minio")
@@ -100,7 +102,7 @@ class FakeCluster:
     def _bytes(self, links: Sequence[Link]) -> Facts:
         facts: Facts = {}
         for src, dst in dict.fromkeys(way for a, b in links for way in ((a, b), (b, a))):
-            said = 0 if (src, dst) in self.mute or self.states[src] != "S" else 500
+            said = 0 if (src, dst) in self.mute or self.states.get(src, "S") != "S" else 500
             held = said if (src, dst) in self.cuts else 0
             passed = said - held
             facts[f"{src}->{dst}"] = {
@@ -312,6 +314,11 @@ class FakeCluster:
         if any(way in self.cuts for way in ways) or any(self.states[node] != "S" for node in link):
             return None
         return RTT_MS + sum(self.delays.get(way, 0.0) for way in ways)
+
+
+def usual_targets(name):
+    """Return the targets that need none of the further capabilities."""
+    return {target for target in NEMESES[name].targets if not lacking(NEMESES[name], CAPABILITIES, target)}
 
 
 def step(nemesis: str, target: str, number: int = 0, **options: Any) -> Step:

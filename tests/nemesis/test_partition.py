@@ -6,10 +6,10 @@ import pytest
 
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Evidence, Link
-from crosswind.nemesis.schedule import draw
+from crosswind.nemesis.nemesis import CLIENT, FURTHER_CUTS, Evidence, Link
+from crosswind.nemesis.schedule import ScheduleError, draw, from_json, to_json
 from crosswind.nemesis.targets import links_among, links_of
-from tests.nemesis.fake import NODES, WORKERS, FakeCluster, step, wait
+from tests.nemesis.fake import NODES, WORKERS, FakeCluster, step, usual_targets, wait
 
 PARTITION = NEMESES["partition"]
 A, B, C = NODES
@@ -30,6 +30,11 @@ def heal(cluster: FakeCluster, target: str, number: int = 0, **options: Any) -> 
     [
         ("isolate-leader", {}, links_of(A, NODES), "packets"),
         ("isolate-random", {"pick": 0.5}, links_of(B, NODES), "packets"),
+        ("refused", {}, links_of(A, NODES), "refused"),
+        ("one-way-refused", {"cannot": "hear"}, ((B, A), (C, A)), "refused"),
+        ("clients", {}, ((A, CLIENT), (CLIENT, A)), "packets"),
+        ("one-way-clients", {"cannot": "speak"}, ((A, CLIENT),), "packets"),
+        ("clients-refused", {}, ((A, CLIENT), (CLIENT, A)), "refused"),
         ("all-isolated", {}, links_among(NODES), "packets"),
         ("cut-one-link", {"pick": 0.9}, ((B, C), (C, B)), "packets"),
         ("one-way-packets", {"cannot": "speak"}, ((A, B), (A, C)), "packets"),
@@ -57,16 +62,16 @@ def test_cuts_these_links_and_mends_exactly_them(
     assert ended.facts["cut"] == [f"{src}->{dst}" for src, dst in links]
 
 
-def test_clients_are_never_cut() -> None:
+def test_only_their_own_targets_cut_clients() -> None:
     cluster = FakeCluster()
-    for number, target in enumerate(PARTITION.targets):
+    for number, target in enumerate(target for target in PARTITION.targets if "clients" not in target):
         inject(cluster, target, number)
         heal(cluster, target, number)
     ends = {end for call in cluster.calls for link in call[1] for end in link}
     assert ends == set(NODES)
 
 
-@pytest.mark.parametrize("target", PARTITION.targets)
+@pytest.mark.parametrize("target", sorted(usual_targets("partition")))
 def test_no_proof_where_a_link_held_nothing_back(target: str) -> None:
     cluster = FakeCluster()
     cluster.mute = [(A, B)]
@@ -74,6 +79,32 @@ def test_no_proof_where_a_link_held_nothing_back(target: str) -> None:
     assert not begun.took_effect
     assert not ended.took_effect
     assert "no byte was held back on" in ended.summary
+
+
+@pytest.mark.parametrize("size", range(5, 10))
+def test_what_each_node_sees_in_a_split(size):
+    nodes = [f"node-{number}" for number in range(size)]
+
+    def views(target):
+        cluster = FakeCluster(nodes)
+        assert inject(cluster, target, pick=size / 10).took_effect
+        return [frozenset(b for b in nodes if (a, b) not in cluster.cuts) for a in nodes]
+
+    halves, bridge, ring = map(views, ("halves", "bridge", "ring"))
+    assert len(halves[0]) == size // 2 and set(halves) == {halves[0], frozenset(nodes) - halves[0]}
+    left, right, middle = sorted(set(bridge), key=len)
+    assert len(left & right) == 1 and left | right == middle == set(nodes)
+    assert len(set(ring)) == size and all(size / 2 < len(view) < size for view in ring)
+
+
+def test_further_targets_need_their_capabilities_and_splits_five_nodes():
+    can = ("cut", "cut-messages", *FURTHER_CUTS)
+    three, five = (draw(["partition"], 1, nodes, (), 900, capabilities=can) for nodes in ("abc", "abcde"))
+    assert {each.target for each in five} == set(PARTITION.targets)
+    assert {each.target for each in three} == set(PARTITION.targets) - {"halves", "bridge", "ring"}
+    assert from_json(to_json(five)) == five
+    with pytest.raises(ScheduleError, match="needs a cluster that"):
+        from_json(to_json(five), capabilities=can[:2])
 
 
 def test_the_heal_has_the_last_word() -> None:

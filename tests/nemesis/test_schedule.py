@@ -9,7 +9,7 @@ import pytest
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import ScheduleError, check_fit, draw, from_json, to_json
-from tests.nemesis.fake import NODES, WORKERS
+from tests.nemesis.fake import NODES, WORKERS, usual_targets
 
 FAULTS = ["partition", "pause", "kill", "latency"]
 
@@ -88,7 +88,7 @@ def test_faults_are_biased_to_the_leader(name: str) -> None:
     targets = Counter(s.target for seed in range(100) for s in drawn([name], seed))
     assert targets.most_common(1)[0][0] in ("isolate-leader", "leader")
     unled = {"one"} if name == "latency" else set()  # it takes the place of "leader" in systems without any
-    assert set(targets) | unled == set(NEMESES[name].targets), "every target is drawn at some time"
+    assert set(targets) | unled == usual_targets(name), "every target is drawn at some time"
 
 
 def test_none_is_empty() -> None:
@@ -147,7 +147,7 @@ def test_a_cluster_that_cuts_packets_only_is_not_asked_to_cut_messages() -> None
     can = frozenset({"cut"})
     schedules = [draw(["partition"], seed, NODES, WORKERS, 12, capabilities=can) for seed in range(100)]
     targets = {s.target for schedule in schedules for s in schedule}
-    assert targets == set(NEMESES["partition"].targets) - {"one-way-messages"}
+    assert targets == usual_targets("partition") - {"one-way-messages"}
     assert from_json(to_json(schedules[0]), capabilities=can) == schedules[0]
 
 

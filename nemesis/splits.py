@@ -1,0 +1,34 @@
+"""Ways to split five nodes or more. Each function returns the links to cut, in both directions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crosswind.nemesis.nemesis import Link
+from crosswind.nemesis.targets import links_among
+
+LEAST_NODES = 5
+
+
+def halves(nodes: Sequence[str]) -> tuple[Link, ...]:
+    """Part the first half, which is no majority, from the rest."""
+    first = nodes[: len(nodes) // 2]
+    return tuple((a, b) for a, b in links_among(nodes) if (a in first) != (b in first))
+
+
+def bridge(nodes: Sequence[str]) -> tuple[Link, ...]:
+    """Part two halves, which both still reach the last node."""
+    return halves(nodes[:-1])
+
+
+def ring(nodes: Sequence[str]) -> tuple[Link, ...]:
+    """Let each node reach only its neighbours on a ring: each sees a majority, and no two the same."""
+    reach = (len(nodes) // 2 + 1) // 2
+    return tuple(
+        (a, b)
+        for a, b in links_among(nodes)
+        if reach < abs(nodes.index(a) - nodes.index(b)) < len(nodes) - reach
+    )
+
+
+SPLITS = {"halves": halves, "bridge": bridge, "ring": ring}
