@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from crosswind.clusters.netns.hosts import probe
 from tests.required import lacking
 
 IMAGE = "crosswind-test/etcd"
@@ -32,3 +33,9 @@ def etcd_image(tmp_path_factory: pytest.TempPathFactory) -> None:
         shutil.copy(file, copy)
     (files / "Dockerfile").write_text(DOCKERFILE)
     subprocess.run(["docker", "build", "--quiet", f"--tag={IMAGE}", files], check=True)
+
+
+@pytest.fixture(scope="session")
+def hosts() -> None:
+    if why := probe.refusal():
+        lacking("netns", "hosts", why)

@@ -91,7 +91,7 @@ def name(value):
     return min(value) if isinstance(value, set) else getattr(value, "nemesis", None)
 
 
-def run(scene, store, directory):
+def run(scene, store, directory, network=None):
     steps = [
         Step(0, at_s, scene.nemesis, action, scene.target, scene.options)
         for at_s, action in ((INJECT_S, "inject"), (HEAL_S, "heal"))
@@ -110,6 +110,7 @@ def run(scene, store, directory):
             time_limit_s=3,
             rate=80,
             concurrency=24,
+            network=network,
         )
     except PlanError as error:
         if not scene.needs:
