@@ -87,12 +87,6 @@ def leaf(function: _Function) -> _Function:
     return cast("_Function", Kernel(function, {"_nrt": False}))
 
 
-def same(one: Any, begin: int, other: Any, start: int, count: int) -> bool:
-    """Return whether `count` numbers from `begin` of one array equal those from `start` of the other. Both
-    arrays have the same type and no gaps."""
-    return bool((one[begin : begin + count] == other[start : start + count]).all())
-
-
 def _numbers(arguments: tuple[Any, ...]) -> int:
     """Return how many numbers there are in arrays, and in named tuples of arrays."""
     return sum(

@@ -18,7 +18,7 @@ from numba.core.options import DefaultOptions
 from numba.extending import intrinsic, overload
 
 from crosswind.checkers.compile_time import COMPILING
-from crosswind.checkers.compiled import same
+from crosswind.checkers.intrinsics import same
 
 
 def compiled(function: Any, options: dict[str, Any]) -> Any:

@@ -6,7 +6,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from crosswind.checkers.compiled import njit, same
+from crosswind.checkers.compiled import njit
+from crosswind.checkers.intrinsics import same
 
 NONE = -1
 NEVER = 1 << 60
