@@ -81,12 +81,15 @@ def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--format", choices=("text", "json"), default="text", help="json: one object, printed at the end"
     )
+    parser.add_argument("--compiled", action="store_true", help=argparse.SUPPRESS)
 
 
 def run_sweep(options: argparse.Namespace) -> int:
     """Return the exit code: 0 no violation, 1 violations, 2 the planted bug was not found, 3 no run could
     have shown a violation. Raises PlanError, OptionError, ExecutorError."""
     campaign = _campaign(options)
+    if getattr(options, "compiled", False):
+        print("crosswind: --compiled has no effect any more; use --jobs for more speed", file=sys.stderr)
     with _executor(options) as (executor, at_a_time):
         shown = _Live(campaign.seeds, quiet=options.format == "json")
         try:
