@@ -28,7 +28,7 @@ nemesis: $(VENV)/.run ## run the default matrix of workloads and faults on a loc
 nemesis-docker: setup ## one workload under the same faults in containers (needs a Docker engine: make engine build)
 	$(BIN)/pytest --cluster=docker --workload=append --nemesis=partition --nemesis=pause --nemesis=kill --nemesis=latency
 
-baseline: setup ## measure elections and replication at several distances, into docs/baseline.md
+baseline: setup ## measure elections and replication at several distances, into docs/benchmarks/baseline.md
 	$(BIN)/python benchmarks/baseline.py
 
 bench-checkers: setup ## measure how fast histories are judged, beside Porcupine where Go is installed
@@ -64,10 +64,15 @@ lint: setup ## ruff and mypy
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-proto: setup ## generate system/orchestrator/pb from proto/
-	$(BIN)/python -m grpc_tools.protoc -Icrosswind/system/orchestrator/pb=proto --python_out=. --grpc_python_out=. --pyi_out=. $(PROTOS)
+# Stubs refuse a gRPC or protobuf that is older than their generator, so it is the oldest that pyproject.toml allows.
+OLDEST_GRPC = $(shell sed -n 's/^ *"grpcio>=\(.*\)",/\1/p' pyproject.toml)
 
-wheel: proto ## build the wheel, with the stubs generated anew
+proto: ## generate system/orchestrator/pb from proto/
+	$(PYTHON) -m venv build/protoc
+	build/protoc/bin/pip install -q grpcio-tools==$(OLDEST_GRPC)
+	build/protoc/bin/python -m grpc_tools.protoc -Icrosswind/system/orchestrator/pb=proto --python_out=. --grpc_python_out=. --pyi_out=. $(PROTOS)
+
+wheel: setup ## build the wheel
 	$(BIN)/python -m build --wheel --no-isolation
 
 engine: ## get a Docker engine and Compose where there is none (Debian, as root)
@@ -104,4 +109,4 @@ clean-docker: setup ## remove the containers, networks and volumes that killed r
 	@$(BIN)/python -m crosswind.clusters.container.leftovers
 
 clean: ## remove what was built and every kept run
-	rm -rf dist build reports/runs .mypy_cache .ruff_cache .pytest_cache
+	rm -rf dist build reports/runs reports/explorations .mypy_cache .ruff_cache .pytest_cache

@@ -1,8 +1,7 @@
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -92,7 +91,7 @@ class CompareAndSetResponse(_message.Message):
     SWAPPED_FIELD_NUMBER: _ClassVar[int]
     index: int
     swapped: bool
-    def __init__(self, index: _Optional[int] = ..., swapped: _Optional[bool] = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., swapped: bool = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("cluster_id", "key")

@@ -2,8 +2,7 @@ from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from collections.abc import Iterable as _Iterable, Mapping as _Mapping
-from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -46,7 +45,7 @@ class RequestVoteRequest(_message.Message):
     last_log_index: int
     last_log_term: int
     pre_vote: bool
-    def __init__(self, cluster_id: _Optional[str] = ..., term: _Optional[int] = ..., candidate_id: _Optional[str] = ..., last_log_index: _Optional[int] = ..., last_log_term: _Optional[int] = ..., pre_vote: _Optional[bool] = ...) -> None: ...
+    def __init__(self, cluster_id: _Optional[str] = ..., term: _Optional[int] = ..., candidate_id: _Optional[str] = ..., last_log_index: _Optional[int] = ..., last_log_term: _Optional[int] = ..., pre_vote: bool = ...) -> None: ...
 
 class RequestVoteResponse(_message.Message):
     __slots__ = ("term", "vote_granted")
@@ -54,7 +53,7 @@ class RequestVoteResponse(_message.Message):
     VOTE_GRANTED_FIELD_NUMBER: _ClassVar[int]
     term: int
     vote_granted: bool
-    def __init__(self, term: _Optional[int] = ..., vote_granted: _Optional[bool] = ...) -> None: ...
+    def __init__(self, term: _Optional[int] = ..., vote_granted: bool = ...) -> None: ...
 
 class AppendEntriesRequest(_message.Message):
     __slots__ = ("cluster_id", "term", "leader_id", "prev_log_index", "prev_log_term", "entries", "leader_commit", "round")
@@ -92,7 +91,7 @@ class AppendEntriesResponse(_message.Message):
     prev_log_index: int
     conflict_term: int
     conflict_index: int
-    def __init__(self, term: _Optional[int] = ..., success: _Optional[bool] = ..., match_index: _Optional[int] = ..., round: _Optional[int] = ..., prev_log_index: _Optional[int] = ..., conflict_term: _Optional[int] = ..., conflict_index: _Optional[int] = ...) -> None: ...
+    def __init__(self, term: _Optional[int] = ..., success: bool = ..., match_index: _Optional[int] = ..., round: _Optional[int] = ..., prev_log_index: _Optional[int] = ..., conflict_term: _Optional[int] = ..., conflict_index: _Optional[int] = ...) -> None: ...
 
 class InstallSnapshotRequest(_message.Message):
     __slots__ = ("cluster_id", "term", "leader_id", "last_index", "last_term", "size_bytes", "data")

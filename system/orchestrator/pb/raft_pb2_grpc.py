@@ -5,7 +5,7 @@ import warnings
 
 from crosswind.system.orchestrator.pb import raft_pb2 as crosswind_dot_system_dot_orchestrator_dot_pb_dot_raft__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.68.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in crosswind/system/orchestrator/pb/raft_pb2_grpc.py depends on'
+        + f' but the generated code in crosswind/system/orchestrator/pb/raft_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class RaftServiceStub:
+class RaftServiceStub(object):
     """Missing associated documentation comment in .proto file."""
 
     def __init__(self, channel):
@@ -51,7 +51,7 @@ class RaftServiceStub:
                 _registered_method=True)
 
 
-class RaftServiceServicer:
+class RaftServiceServicer(object):
     """Missing associated documentation comment in .proto file."""
 
     def RequestVote(self, request, context):
@@ -101,7 +101,7 @@ def add_RaftServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class RaftService:
+class RaftService(object):
     """Missing associated documentation comment in .proto file."""
 
     @staticmethod

@@ -5,7 +5,7 @@ import warnings
 
 from crosswind.system.orchestrator.pb import worker_pb2 as crosswind_dot_system_dot_orchestrator_dot_pb_dot_worker__pb2
 
-GRPC_GENERATED_VERSION = '1.85.1'
+GRPC_GENERATED_VERSION = '1.68.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in crosswind/system/orchestrator/pb/worker_pb2_grpc.py depends on'
+        + f' but the generated code in crosswind/system/orchestrator/pb/worker_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class WorkerRegistryServiceStub:
+class WorkerRegistryServiceStub(object):
     """The control plane's leader serves this. A follower refuses with FAILED_PRECONDITION and a serialized
     crosswind.orchestrator.v1.NotLeader in the trailing metadata "not-leader-bin".
     """
@@ -48,7 +48,7 @@ class WorkerRegistryServiceStub:
                 _registered_method=True)
 
 
-class WorkerRegistryServiceServicer:
+class WorkerRegistryServiceServicer(object):
     """The control plane's leader serves this. A follower refuses with FAILED_PRECONDITION and a serialized
     crosswind.orchestrator.v1.NotLeader in the trailing metadata "not-leader-bin".
     """
@@ -86,7 +86,7 @@ def add_WorkerRegistryServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class WorkerRegistryService:
+class WorkerRegistryService(object):
     """The control plane's leader serves this. A follower refuses with FAILED_PRECONDITION and a serialized
     crosswind.orchestrator.v1.NotLeader in the trailing metadata "not-leader-bin".
     """
@@ -146,7 +146,7 @@ class WorkerRegistryService:
             _registered_method=True)
 
 
-class TaskServiceStub:
+class TaskServiceStub(object):
     """Every worker serves this.
     """
 
@@ -163,7 +163,7 @@ class TaskServiceStub:
                 _registered_method=True)
 
 
-class TaskServiceServicer:
+class TaskServiceServicer(object):
     """Every worker serves this.
     """
 
@@ -189,7 +189,7 @@ def add_TaskServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class TaskService:
+class TaskService(object):
     """Every worker serves this.
     """
 
