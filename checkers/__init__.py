@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from crosswind import _moved
 from crosswind.checkers.coverage import coverage
 from crosswind.checkers.exits import exits
 from crosswind.checkers.history import History
@@ -23,6 +24,8 @@ from crosswind.checkers.raft.monotone import monotone
 from crosswind.checkers.raft.recovery import recovery
 from crosswind.checkers.raft.workers import workers
 from crosswind.checkers.verdict import Verdict
+
+_moved.install(__name__)
 
 Checker = Callable[[History], Verdict]
 

@@ -1,16 +1,34 @@
-"""Keeps the module names of earlier releases working. Crosswind's own code uses the new names."""
+"""Keeps the names of earlier releases working. Crosswind's own code uses the new names."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from importlib import import_module
-from importlib.machinery import ModuleSpec
-from importlib.util import find_spec
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.util import find_spec, module_from_spec
 from types import ModuleType
 from typing import Any
 
-# {old name: new name}, both below `crosswind`
+# {old name: new name}, both below `crosswind`. "module:name" is a function, a class or a constant; on both
+# sides it has the new name of its module.
 MOVED = {
+    "checkers.agreed_log": "checkers.raft.agreed_log",
+    "checkers.answers": "checkers.raft.answers",
+    "checkers.at_most_once": "checkers.raft.at_most_once",
+    "checkers.availability": "checkers.raft.availability",
+    "checkers.commitment": "checkers.raft.commitment",
+    "checkers.committed_log": "checkers.raft.committed_log",
+    "checkers.election": "checkers.raft.election",
+    "checkers.events": "checkers.raft.events",
+    "checkers.inside": "checkers.raft.inside",
+    "checkers.invariants": "checkers.raft.invariants",
+    "checkers.log": "checkers.raft.log",
+    "checkers.monotone": "checkers.raft.monotone",
+    "checkers.node_log": "checkers.raft.node_log",
+    "checkers.real_time": "checkers.raft.real_time",
+    "checkers.recovery": "checkers.raft.recovery",
+    "checkers.workers": "checkers.raft.workers",
     "clusters.addresses": "clusters.machine.addresses",
     "clusters.any_system": "clusters.user.local",
     "clusters.carrier": "clusters.orchestrator.client_runner",
@@ -102,7 +120,56 @@ MOVED = {
     "harness.sweep_cli": "harness.cli.sweep",
     "harness.systems_cli": "harness.cli.systems",
     "harness.ways": "harness.fault_matrix",
+    "checkers.compiled:same": "checkers.intrinsics:same",
+    "clusters.container.leftovers:Filters": "clusters.container.projects:Filters",
+    "clusters.container.leftovers:GONE_WITHIN_S": "clusters.container.projects:GONE_WITHIN_S",
+    "clusters.container.leftovers:PROJECT_LABEL": "clusters.container.projects:PROJECT_LABEL",
+    "clusters.container.leftovers:remove_project": "clusters.container.projects:remove_project",
+    "clusters.orchestrator.compose:ANSWERS_WITHIN_S": "clusters.container.compose_command:ANSWERS_WITHIN_S",
+    "clusters.orchestrator.compose:command": "clusters.container.compose_command:command",
+    "clusters.orchestrator.compose:reason": "clusters.container.compose_command:reason",
+    "clusters.orchestrator.deployment:free_slot": "clusters.container.leftovers:free_slot",
+    "clusters.orchestrator.launch:inherited_environment": "clusters.machine.environment:inherited_environment",
+    "clusters.user.base:OPERATION_TIMEOUT_S": "clusters.user.options:TIMEOUT_S",
+    "clusters.user.running:COMMAND_TIMEOUT_S": "clusters.user.fault_commands:COMMAND_TIMEOUT_S",
+    "clusters.user.running:EFFECT_TIMEOUT_S": "clusters.user.fault_commands:EFFECT_TIMEOUT_S",
+    "clusters.user.running:POLL_S": "clusters.user.fault_commands:POLL_S",
+    "harness.cli.replay:PROCESSES_LIMIT_S": "harness.search.repeat:LIMIT_S",
+    "harness.plugin:remember_failed": "harness.plugin.last_failed:remember_failed",
+    "harness.plugin.options:DEFAULT_EXTRAS": "harness.orchestrator:DEFAULT_EXTRAS",
+    "harness.plugin.options:DEFAULT_NEMESES": "harness.defaults:DEFAULT_NEMESES",
+    "harness.plugin.options:DEFAULT_WORKLOADS": "harness.defaults:DEFAULT_WORKLOADS",
+    "harness.plugin.options:draw_seed": "harness.defaults:draw_seed",
+    "harness.trial:CALM_COMMANDS": "harness.orchestrator:LAST_COMMANDS",
+    "harness.trial:CALM_S": "harness.orchestrator:APPLIED_WITHIN_S",
+    "harness.trial:FINAL_READS_DEADLINE_S": "harness.orchestrator:FINAL_READS_DEADLINE_S",
+    "harness.trial:LEADER_DEADLINE_S": "harness.orchestrator:LEADER_DEADLINE_S",
+    "harness.trial:SETTLE_DEADLINE_S": "harness.orchestrator:SETTLE_DEADLINE_S",
+    "harness.trial:WORKERS_DEADLINE_S": "harness.orchestrator:WORKERS_DEADLINE_S",
+    "harness.trial:REHEARSAL_DEADLINE_S": "harness.system:REHEARSAL_DEADLINE_S",
+    "reports.findings:Event": "reports.rows:Event",
 }
+_LOST_NAMES = {old.partition(":")[0] for old in MOVED if ":" in old}
+
+
+def _keep_names(module: ModuleType) -> ModuleType:
+    """Let a module find the names that have left it."""
+    home = module.__name__.removeprefix("crosswind.")
+
+    def find(name: str) -> object:
+        if f"{home}:{name}" not in MOVED:
+            raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}")
+        new_home, new_name = MOVED[f"{home}:{name}"].split(":")
+        return getattr(import_module(f"crosswind.{new_home}"), new_name)
+
+    if home in _LOST_NAMES:
+        vars(module).setdefault("__getattr__", find)
+    return module
+
+
+class _KeepsNames(SourceFileLoader):
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        return _keep_names(ModuleType(spec.name))
 
 
 class _Alias:
@@ -115,7 +182,11 @@ class _Alias:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        sys.modules[module.__name__] = import_module(self._name)
+        if hasattr(module, "__path__"):
+            import_module(self._name)
+            module.__class__ = _WithoutPrefix
+        else:
+            sys.modules[module.__name__] = _keep_names(import_module(self._name))
 
     def get_code(self, old: str) -> Any:
         """Return the code for `python -m`."""
@@ -123,16 +194,51 @@ class _Alias:
         return spec.loader.get_code(self._name)
 
 
+class _WithoutPrefix(ModuleType):
+    """A package by its name without `crosswind.`. Its path is empty, so that no file is loaded twice."""
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(import_module(f"crosswind.{self.__name__}"), name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        # Importing the module checkers.coverage must not hide the function checkers.coverage.
+        if not (isinstance(value, ModuleType) and callable(getattr(self, name, None))):
+            super().__setattr__(name, value)
+
+
+def spec_without_prefix(name: str) -> ModuleSpec | None:
+    """Return the spec of a name such as checkers.judging; None if there is no such module."""
+    new = find_spec(f"crosswind.{MOVED.get(name, name)}")
+    if new is None:
+        return None
+    loader: Any = _Alias(new.name)
+    return ModuleSpec(name, loader, origin=new.origin, is_package=new.submodule_search_locations is not None)
+
+
 class _Finder:
     @staticmethod
-    def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        package, _, old = name.partition(".")
-        if package != "crosswind" or old not in MOVED:
+    def find_spec(name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        package, _, rest = name.partition(".")
+        if isinstance(sys.modules.get(package), _WithoutPrefix):
+            return spec_without_prefix(name)
+        if package != "crosswind":
             return None
-        loader: Any = _Alias(f"crosswind.{MOVED[old]}")
-        return ModuleSpec(name, loader, origin=name)
+        if rest in MOVED:
+            loader: Any = _Alias(f"crosswind.{MOVED[rest]}")
+            return ModuleSpec(name, loader, origin=name)
+        spec = PathFinder.find_spec(name, path) if rest in _LOST_NAMES else None
+        if spec is not None and isinstance(spec.loader, SourceFileLoader):
+            spec.loader = _KeepsNames(name, spec.loader.path)
+        return spec
 
 
-def install() -> None:
+def install(package: str = "crosswind") -> None:
+    """Make the old names work.
+
+    package: the caller's name. In a checkout, `import checkers` finds the folder itself; it gets the alias too
+    """
     if _Finder not in sys.meta_path:
         sys.meta_path.insert(0, _Finder)
+    if not package.startswith("crosswind") and (spec := spec_without_prefix(package)):
+        sys.modules[package] = alias = module_from_spec(spec)
+        alias.__class__ = _WithoutPrefix

@@ -2,4 +2,4 @@
 
 from crosswind import _moved
 
-_moved.install()
+_moved.install(__name__)

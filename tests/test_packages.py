@@ -73,7 +73,14 @@ LAYERS = {
         "orchestrator": _BELOW_CLUSTERS,
         "": _BELOW_CLUSTERS,
     },
-    "harness": {"": (), "search": (), "plugin": (), "cli": ("search",)},
+    "harness": {
+        "": (),
+        "search": (),
+        "plugin": (),
+        "scripted": (),
+        "explore": ("scripted",),
+        "cli": ("search",),
+    },
 }
 # Entry points that users import.
 ABOVE_ALL = ("harness/api.py", "harness/replay.py")

@@ -1,0 +1,32 @@
+"""Finds `checkers` and `harness` without `crosswind.` in front, if nothing else has these names.
+
+The wheel installs this file as `_crosswind_last_resort`, and _last_resort.pth loads it at each start of Python.
+So it imports nothing until one of the two names is asked for.
+"""
+
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from importlib.machinery import ModuleSpec
+
+
+class _Finder:
+    @staticmethod
+    def find_spec(name: str, path: object = None, target: object = None) -> "ModuleSpec | None":
+        if name not in ("checkers", "harness"):
+            return None
+        # A finder that was added later, such as that of an editable install, wins too.
+        for finder in sys.meta_path[sys.meta_path.index(_Finder) + 1 :]:
+            if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, None)):
+                return spec
+        try:
+            from crosswind._moved import spec_without_prefix
+        except ImportError:  # another `crosswind` hides ours
+            return None
+        return spec_without_prefix(name)
+
+
+def install() -> None:
+    if _Finder not in sys.meta_path:
+        sys.meta_path.append(_Finder)

@@ -1,0 +1,79 @@
+"""Programs that use the names of earlier releases. .ci/run also runs these tests against the installed wheel."""
+
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+from pkgutil import resolve_name
+
+import pytest
+
+from crosswind._moved import MOVED
+from crosswind.harness.cli import main
+
+HISTORY = Path(__file__).parent.parent / "histories" / "register-valid.edn"
+
+
+@pytest.fixture
+def python(tmp_path):
+    def run(*words):
+        done = subprocess.run(
+            [sys.executable, *words], cwd=tmp_path, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    return run
+
+
+def test_each_old_name_is_the_new_thing():
+    for old, new in MOVED.items():
+        find = resolve_name if ":" in old else import_module
+        assert find(f"crosswind.{old}") is find(f"crosswind.{new}"), old
+    assert import_module("crosswind.harness.options").draw_seed() > 0
+    assert not hasattr(import_module("crosswind.harness.options"), "no_such_name")
+
+
+def test_checkers_without_the_prefix_are_the_same_objects(python):
+    program = """
+import sys
+assert "crosswind" not in sys.modules
+from checkers.formats.reading import read_history
+from checkers.judging import judge
+from checkers.linear.operations import Model
+import checkers.coverage, checkers.election, checkers.linear.witness
+import crosswind.checkers as new
+assert Model is new.linear.operations.Model and checkers.election is new.raft.election
+assert checkers.CHECKERS is new.CHECKERS and checkers.coverage is new.coverage is new.CHECKERS["coverage"]
+print(judge(read_history(sys.argv[1]), "register", budget_s=10).valid.value)
+"""
+    assert python("-c", program, HISTORY) == "yes\n"
+
+
+def test_your_own_checkers_win(python, tmp_path):
+    (tmp_path / "checkers").mkdir()
+    (tmp_path / "checkers" / "__init__.py").touch()
+    (tmp_path / "checkers" / "mine.py").touch()
+    program = """
+import crosswind.checkers.judging, checkers.mine, importlib.util
+print(importlib.util.find_spec("checkers.judging"))
+"""
+    assert python("-c", program) == "None\n"
+
+
+@pytest.mark.parametrize("module", ["checkers", "crosswind.checkers", "crosswind.harness.cli", "crosswind"])
+def test_python_m_judges(python, module):
+    command = [] if module.endswith("checkers") else ["judge"]
+    assert "yes" in python("-m", module, *command, HISTORY, "--model=register")
+
+
+def test_python_m_runs_a_moved_module(tmp_path, monkeypatch):
+    monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/absent")
+    command = [sys.executable, "-m", "crosswind.clusters.leftovers"]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "no Docker engine answers" in done.stdout + done.stderr
+
+
+def test_sweep_accepts_compiled(capsys):
+    assert main(["sweep", "--compiled", "--seeds=2"]) == 0
+    assert "--compiled has no effect" in capsys.readouterr().err

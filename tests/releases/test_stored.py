@@ -1,0 +1,85 @@
+"""What earlier releases stored opens whole, with the same verdicts."""
+
+import asyncio
+import json
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from crosswind.harness.cli import main
+from crosswind.harness.judge import judge
+from crosswind.nemesis import schedule
+from crosswind.reports.html import write_report
+from crosswind.reports.record import load
+from tests.control_plane.nodes import Nodes
+from tests.control_plane.test_one_node import ELEMENTS, read_all
+
+RELEASES = ("e97c215", "6d11ad9")
+# {run: the exit code of its verdict}
+RUNS = {
+    "e97c215/runs/passed": 0,
+    "e97c215/runs/simulated": 1,
+    "e97c215/runs/vacuous": 3,
+    "6d11ad9/runs/passed": 0,
+    "6d11ad9/runs/redis": 1,
+    "6d11ad9/runs/simulated": 1,
+}
+# {a checker of e97c215: the one that does its job now}
+REPLACED = {"list-append": "linearizability"}
+
+
+@pytest.fixture
+def stored(tmp_path, monkeypatch):
+    for release in RELEASES:
+        with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)
+            archive.extractall(tmp_path / release)
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+@pytest.mark.parametrize("name", RUNS)
+def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
+    path = stored / name
+    run = load(path)
+    lines = [json.loads(line) for line in (path / "history.jsonl").read_text().splitlines()]
+    assert sorted((op.index, op.f) for op in run.history.ops) == [(op["index"], op["f"]) for op in lines]
+    now = {verdict.checker: verdict for verdict in judge(run)}
+    assert run.verdicts
+    for was in run.verdicts:
+        verdict = now[REPLACED.get(was.checker, was.checker)]
+        assert verdict.valid is was.valid, verdict.summary
+        assert {found.kind for found in verdict.anomalies} == {found.kind for found in was.anomalies}
+    assert main(["judge", name]) == RUNS[name]
+    page = write_report(path).read_text()
+    assert all(was.checker in page for was in run.verdicts)
+
+
+@pytest.mark.parametrize("name", ["passed", "redis", "simulated"])
+def test_a_schedule_keeps_its_steps(stored, name):
+    path = stored / "6d11ad9/runs" / name
+    was = load(path).meta["schedule"]
+    assert was and schedule.to_json(schedule.read(path / "schedule.json")) == was
+
+
+def test_a_simulated_run_takes_the_same_steps(stored, capsys):
+    main(["replay", "6d11ad9/runs/simulated"])
+    assert "same trace, verdict no" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_node_starts_on_old_data(stored, release):
+    with Nodes(stored / release / "data", 1) as nodes:
+        assert list(asyncio.run(read_all(nodes))) == ELEMENTS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_generated_test_fails_until_the_bug_is_gone(stored, release, pytester):
+    text = (stored / release / "test_generated.py").read_text()
+    pytester.makepyfile(test_bug=text, test_fixed=text.replace('"mutant": "local-reads"', '"mutant": null'))
+    result = pytester.runpytest_subprocess()
+    result.assert_outcomes(failed=1, passed=1)
+    result.stdout.fnmatch_lines(["E*AssertionError*answers a read*", "FAILED test_bug.py*"])
