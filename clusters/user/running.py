@@ -141,6 +141,9 @@ class RunningCluster(Described):
         facts = await self._do("kill", [(name,) for name in nodes])
         return {name: of | {"pid": self.starts[name], "gone": True} for name, of in facts.items()}
 
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        raise ClusterError("a system that runs already has no command for a graceful stop; use kill")
+
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
         facts = await self._undo("kill", [(name,) for name in nodes])
         for name in nodes:

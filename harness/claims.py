@@ -1,0 +1,50 @@
+"""The cluster classes that claim each capability, typed so that mypy checks their methods against its protocol.
+
+No run imports this file. tests/harness/test_claims.py checks that it lists every claim.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+from crosswind.clusters.orchestrator.docker import DockerCluster
+from crosswind.clusters.orchestrator.local import LocalCluster
+from crosswind.clusters.orchestrator.simulator import SimCluster
+from crosswind.clusters.user.compose import ComposeCluster
+from crosswind.clusters.user.local import SystemCluster
+from crosswind.clusters.user.running import RunningCluster
+from crosswind.nemesis import nemesis
+from crosswind.nemesis.own import CanRunUserCode
+
+P = TypeVar("P")
+
+
+class Claim(Generic[P]):
+    """Classes that implement the protocol P, as their subclasses do. capabilities: separated by spaces"""
+
+    def __init__(self, capabilities: str, *classes: type[P]) -> None:
+        self.capabilities, self.classes = capabilities.split(), classes
+
+
+_OF_USERS = (SystemCluster, ComposeCluster, RunningCluster)
+_ALL = (LocalCluster, DockerCluster, SimCluster, *_OF_USERS)
+_WITH_FILES = (LocalCluster, DockerCluster, SystemCluster, ComposeCluster)
+
+CLAIMS = (
+    Claim[nemesis.CanCut]("cut cut-messages", *_ALL),
+    Claim[nemesis.CanPause]("pause", *_ALL),
+    Claim[nemesis.CanKill]("kill", *_ALL),
+    Claim[nemesis.CanTellElections]("elections", *_ALL),
+    Claim[nemesis.CanDelay]("delay", *_ALL),
+    Claim[nemesis.CanShape]("lose duplicate reorder corrupt rate", DockerCluster, SimCluster),
+    Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster),
+    Claim[nemesis.CanTrigger]("trigger", SimCluster),
+    Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
+    Claim[nemesis.CanHarmDisks]("disk disk-log", SimCluster),
+    Claim[nemesis.CanHarmFiles]("disk disk-files", *_WITH_FILES),
+    Claim[nemesis.CanRot]("disk-files", *_WITH_FILES),
+    Claim[nemesis.CanChangeMembers]("members", SystemCluster),
+    Claim[nemesis.CanSkew]("clock", LocalCluster, SimCluster, SystemCluster),
+    Claim[nemesis.CanJump]("clock-jump", LocalCluster, SystemCluster),
+    Claim[CanRunUserCode]("user-code", *_OF_USERS),
+)
