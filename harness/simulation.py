@@ -6,14 +6,14 @@ import contextlib
 import signal
 import threading
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.raft.inside import Watchdog
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import sites
-from crosswind.clusters.orchestrator.simulation.knobs import Knobs, drawn
+from crosswind.clusters.orchestrator.simulation.knobs import Knobs, Tuning, drawn
 from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.trial import Trial
@@ -34,15 +34,6 @@ OF_DISKS = frozenset({"disk", "kill"})
 
 class EndlessError(Exception):
     """The simulation is stuck in a loop."""
-
-
-@dataclass(frozen=True, slots=True)
-class Tuning:
-    """What a simulated run has besides its plan. inside: checked at every step, not only by its clients."""
-
-    knobs: Knobs
-    workers: bool = True
-    inside: bool = True
 
 
 def schedule_of(plan: Plan) -> Schedule:

@@ -14,7 +14,6 @@ from crosswind.harness.commands import pasteable
 from crosswind.harness.run import RUNS, again
 from crosswind.harness.search import saved
 from crosswind.harness.search.repeat import LIMIT_S, shrink_on_processes
-from crosswind.harness.search.replay import PartedError, replay
 from crosswind.harness.search.shrink import CannotShrinkError, shrink
 
 SIMULATOR_LIMIT_S = 60.0
@@ -85,6 +84,8 @@ def add_replay_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run_replay(options: argparse.Namespace) -> int:
     """Return the run's own exit code, or 1 if it took other steps. Raises RecordError."""
+    from crosswind.harness.search.replay import PartedError, replay  # with gRPC
+
     try:
         result = replay(options.run)
     except PartedError as error:

@@ -17,6 +17,7 @@ from crosswind.checkers.raft.invariants import NAME as INVARIANTS
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
+from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness import simulation
 from crosswind.harness.orchestrator import WORKERS_DEADLINE_S
 from crosswind.harness.plan import Plan
@@ -69,7 +70,7 @@ def probe(
     plan: Plan,
     *,
     schedule: Sequence[Step] | None = None,
-    tuning: simulation.Tuning | None = None,
+    tuning: Tuning | None = None,
     inside: bool = True,
     to_the_end: bool = False,
     until_s: float | None = None,

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.orchestrator.simulation import knobs
+from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness.errors import PlanError
 from crosswind.harness.own_checks import expect_loadable
 from crosswind.harness.plan import SIMULATOR, Plan, full_name
-from crosswind.harness.simulation import Tuning
 from crosswind.nemesis.schedule import Schedule, ScheduleError, from_json, to_json
 from crosswind.reports.record import RecordError
 from crosswind.reports.record import load as load_run

@@ -140,3 +140,12 @@ def _is_like(value: Any, default: Any) -> bool:
     if isinstance(default, tuple):
         return isinstance(value, tuple) and all(_is_like(one, 0.0) for one in value)
     return isinstance(value, (int, float)) and not isinstance(value, bool)
+
+
+@dataclass(frozen=True, slots=True)
+class Tuning:
+    """What a simulated run has besides its plan. inside: checked at every step, not only by its clients."""
+
+    knobs: Knobs
+    workers: bool = True
+    inside: bool = True
