@@ -37,9 +37,10 @@ from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.proxies.listeners import Doors, texts
 from crosswind.clusters.proxies.listeners import lease as lease_doors
 from crosswind.clusters.proxies.network import Network
+from crosswind.clusters.proxies.tapping import Tapping
 
 
-class Supervisor:
+class Supervisor(Tapping):
     """Answers requests: each public coroutine is a verb. Arguments and results are JSON; a link is [from,
     to]."""
 
@@ -83,17 +84,25 @@ class Supervisor:
         stall_limit_s: float,
         seed: int,
         harmless: Sequence[str] = (),
+        clients: bool = False,
+        scripted: bool = False,
+        external: dict[str, str] | None = None,
+        anonymous: Sequence[list[str]] = (),
     ) -> dict[str, Any]:
         """Leases addresses for nodes that are known to everybody by one address each (doors.py), with links
         between every two of them.
 
         ports:    {name: number} for all nodes, or {node: {name: number}}
         harmless: sockets that nodes may use around the links (harmless.py)
+        clients:  whether clients have links, and connections have taps
+        scripted: name the exchanges, and let no new fault wait for traffic, which a script causes only afterwards
+        external, anonymous: as of Doors
         Result: {"real" and "public": {node: {port's name: "ip:port"}}}.
         """
         by_node = any(isinstance(of, dict) for of in ports.values())
         of_nodes = {node: ports.get(node, {}) if by_node else ports for node in nodes}
         allowed = Harmless(harmless, of_nodes)
+        taps = self._open_taps(self._crash, seed, naming=scripted)
 
         def make(block: int) -> Doors:
             return Doors(
@@ -104,17 +113,25 @@ class Supervisor:
                 delay_s=delay_s,
                 stall_limit_s=stall_limit_s,
                 seed=seed,
+                taps=taps if clients else None,
+                external=external,
+                anonymous={(a, b) for a, b in anonymous},
             )
 
         self._lock_fd, doors = lease_doors(make)
         self._processes = Processes(lambda facts: self._tell({"exit": facts}), [self._lock_fd])
         self._network = doors
+        if scripted:
+            doors.seen_within_s = 0.0
         return {"real": texts(doors.real), "public": texts(doors.public)}
 
     async def open_processes(self) -> dict[str, Any]:
         """Prepare for nodes that need no links from this process."""
         self._processes = Processes(lambda facts: self._tell({"exit": facts}), [])
         return {}
+
+    def _crash(self, name: str) -> None:
+        self.processes.kill_now(name)
 
     def _members(self) -> dict[int, str]:
         return self.processes.members()

@@ -46,7 +46,7 @@ from crosswind.harness.roll_call import RollCall
 from crosswind.harness.trial import Trial
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Facts, Nemesis, Step
+from crosswind.nemesis.nemesis import AT_CLIENTS, Facts, Nemesis, Step
 from crosswind.nemesis.schedule import lacking
 from crosswind.nemesis.targets import aimed_at
 from crosswind.system import SYSTEMS
@@ -238,9 +238,9 @@ class Subject(System[Described]):
 
     def cluster(self, plan: Plan, scratch: Path, **how: Any) -> Described:
         how |= {"disks": True} if plan.needs_disks else {}
-        return backend_of(self.system, plan.network)(
-            self.system, plan.seed, tuple(self.layout(plan.nodes).roles), data_dir=scratch, **how
-        )
+        backend = backend_of(self.system, plan.network)
+        how |= {"clients": True} if backend is SystemCluster and plan.needs & AT_CLIENTS else {}
+        return backend(self.system, plan.seed, tuple(self.layout(plan.nodes).roles), data_dir=scratch, **how)
 
     def facts(self, cluster: Described) -> Facts:
         return {

@@ -17,6 +17,7 @@ from crosswind.nemesis.duplicate import DUPLICATE
 from crosswind.nemesis.gateway import GATEWAY
 from crosswind.nemesis.kill import Kill
 from crosswind.nemesis.latency import Latency
+from crosswind.nemesis.lose_reply import LoseReply
 from crosswind.nemesis.loss import LOSS
 from crosswind.nemesis.membership import Membership
 from crosswind.nemesis.minio import MINIO
@@ -27,6 +28,7 @@ from crosswind.nemesis.pause import Pause
 from crosswind.nemesis.power_off import PowerOff
 from crosswind.nemesis.rate import RATE
 from crosswind.nemesis.reorder import REORDER
+from crosswind.nemesis.reset import Reset
 from crosswind.nemesis.slow_ack import SlowAck
 from crosswind.nemesis.stop import Stop
 from crosswind.nemesis.swarm import Swarm
@@ -36,6 +38,7 @@ from crosswind.nemesis.workers import Workers
 _ALL: tuple[Nemesis, ...] = (
     *(Peace(), Partition(), Pause(), Kill(), Stop(), Cloud(), Latency()),
     *(LOSS, DUPLICATE, REORDER, CORRUPT, RATE),
+    *(LoseReply(), Reset()),
     *(Workers(), GATEWAY, MINIO),
     *(
         Churn(),
@@ -62,6 +65,8 @@ AIMABLE = (
     "stop",
     "cloud",
     "latency",
+    "lose-reply",
+    "reset",
     "disk",
     "power-off",
     "bit-rot",

@@ -94,6 +94,10 @@ class Processes:
             self._child(name).kill()
         return await self._each(names, _until_gone)
 
+    def kill_now(self, name: str) -> None:
+        """Send SIGKILL, without waiting."""
+        self._child(name).kill()
+
     async def terminate(self, names: Sequence[str]) -> Facts:
         """Send SIGTERM, also to stopped processes; what has not ended in 10 s is killed.
         Facts: {name: {"pid", "gone", "exit_code"}}."""

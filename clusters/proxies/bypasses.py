@@ -32,9 +32,12 @@ WILDCARDS = ("0.0.0.0", "::")
 
 
 class Bypasses:
-    """The ways around the links that were seen so far."""
+    """The ways around the links that were seen so far. external: {address: node} of servers that run already"""
 
-    def __init__(self, owners: Owners, harmless: Harmless) -> None:
+    def __init__(
+        self, owners: Owners, harmless: Harmless, external: dict[Address, str] | None = None
+    ) -> None:
+        self._external = external or {}
         self._owners, self._harmless = owners, harmless
         self._seen: dict[str, str] = {}  # {the entry of `harmless` that would allow it: sentence}
         self._listeners: dict[Address, str] = {}
@@ -96,6 +99,7 @@ class Bypasses:
         self._holders = {}
         holders = self._find([each.inode for each in listeners + udp] + [each.inode for each in unix])
         self._listeners = {each.local: node for each in listeners if (node := holders[each.inode])}
+        self._listeners |= self._external
         for address, listener in self._listeners.items():
             if address not in self._earlier and not self._harmless.names(listener, address[1]):
                 self._earlier[address] = self._ended_at(address)

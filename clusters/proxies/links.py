@@ -137,6 +137,7 @@ class Flow:
     due.
 
     on_end(end): called when the sender's end has been passed on, or could not be
+    on_data:     gets what is read, and passes on to `take` what the receiver shall get
     counted:     False for Crosswind's own measurements, whose bytes prove no fault
     """
 
@@ -150,6 +151,7 @@ class Flow:
         counted: bool = True,
     ) -> None:
         self.counted = counted
+        self.on_data: Callable[[bytes], None] = self.take
         self.link = link
         self.hold: CutKind | None = None
         # Whether a cut prevents the connection from being opened.
@@ -192,6 +194,11 @@ class Flow:
         self._read_no_more()
         self._write_no_more()
         self._queue.clear()
+
+    def fall_silent(self) -> None:
+        """Pass on nothing more, not even the sender's end."""
+        self._ended = True
+        self._read_no_more()
 
     # Cuts.
 
@@ -258,11 +265,11 @@ class Flow:
             self.end(End.RESET)
             return
         if data:
-            self._take(data)
+            self.on_data(data)
         else:
             self.end(End.FIN)
 
-    def _take(self, data: bytes) -> None:
+    def take(self, data: bytes) -> None:
         self._messages = 0
         passed, held = self._frames.split(data, self._admit)
         if held:

@@ -2,8 +2,8 @@
 
 Systems such as etcd, Redis or NATS tell each other one address a node, so a proxy cannot tell by the address
 that was dialled which link it is. Here each node has one proxy a port, and the process that dialled tells
-the link (owners.py). Connections of a node to itself and connections of clients run over no link and are
-never cut. A node sees its peers call from their public addresses, since some systems dial back to these.
+the link (owners.py). Connections of a node to itself run over no link, nor do those of clients unless there are taps.
+A node sees its peers call from their public addresses, since some systems dial back to these.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -25,6 +25,7 @@ from crosswind.clusters.proxies.network import Network
 from crosswind.clusters.proxies.owners import Owners
 from crosswind.clusters.proxies.proxy import Connection, prepare
 from crosswind.clusters.proxies.sockets import inode_of
+from crosswind.clusters.proxies.taps import Tap, Taps
 
 # The last number of a node's public address is that of its real one and this.
 PUBLIC = 100
@@ -36,7 +37,7 @@ Book = dict[str, dict[str, Address]]
 # {node: {port's name: number}}
 Ports = Mapping[str, Mapping[str, int]]
 # The caller that is no node.
-CLIENT = ""
+CLIENT = "client"
 
 
 class Route:
@@ -57,6 +58,9 @@ class Doors(Network):
     members:       returns {pid: name} of all processes that run now
     delay_s:       one way, between every two nodes
     stall_limit_s: how long a connection may stall at a cut until it is reset
+    taps:          for faults on requests and replies; with them, CLIENT has links too
+    external:      {node: host} of servers that run already
+    anonymous:     the pairs (caller, server) whose connections do not come from the caller's public address
     """
 
     def __init__(
@@ -69,19 +73,26 @@ class Doors(Network):
         delay_s: float,
         stall_limit_s: float,
         seed: int,
+        taps: Taps | None = None,
+        external: Mapping[str, str] | None = None,
+        anonymous: Collection[Pair] = (),
     ) -> None:
+        self._taps, self._anonymous, external = taps, anonymous, dict(external or {})
         real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
-        real, public = self.real, self.public = _book(real_hosts, ports), _book(self._hosts, ports)
+        real, public = self.real, self.public = _book(real_hosts | external, ports), _book(self._hosts, ports)
         self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
-        pairs = [(a, b) for a in real for b in real if a != b]
+        self._ends = [CLIENT, *real] if taps else [*real]
+        pairs = [(a, b) for a in self._ends for b in self._ends if a != b]
         self._links = {
             (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
         }
         self._routes = {pair: Route() for pair in pairs}
         self._proxies = self._routes  # type: ignore[assignment]
         self._owners = Owners(lambda: {pid: name for pid, name in members().items() if name in real})
-        self._bypasses = Bypasses(self._owners, harmless)
-        self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if pairs else None
+        self._bypasses = Bypasses(
+            self._owners, harmless, {at: node for node in external for at in real[node].values()}
+        )
+        self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if len(real) > 1 else None
         self._stall_limit_s = stall_limit_s
         self._round_trip_timeout_s = 3.0
         self._loop = asyncio.get_running_loop()
@@ -89,8 +100,11 @@ class Doors(Network):
         try:
             for node, addresses in public.items():
                 for name, address in addresses.items():
-                    listen(real[node][name]).close()  # free?
-                    self._open(listen(address), node, real[node][name])
+                    if node not in external:
+                        listen(real[node][name]).close()  # free?
+                    listener = _in_front(address) if node in external else listen(address)
+                    addresses[name] = listener.getsockname()
+                    self._open(listener, node, real[node][name])
         except OSError:
             self.close()
             raise
@@ -101,6 +115,8 @@ class Doors(Network):
         return self._bypasses.seen()
 
     def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
+        if all(CLIENT in pair for pair in pairs):  # a test may dial past the links on purpose
+            return {}
         if seen := self.bypasses():
             return {"doubt": seen[0]}
         if not any(self._links[pair].has_carried for a, b in pairs for pair in ((a, b), (b, a))):
@@ -108,6 +124,10 @@ class Doors(Network):
                 "doubt": "no byte of the nodes has ever crossed these links; give other nodes node.address"
             }
         return {}
+
+    def still_harmed(self) -> list[str]:
+        losing = self._taps.losing if self._taps else {}
+        return [*super().still_harmed(), *(f"{a}->{b} still loses replies" for a, b in losing)]
 
     def _is_harmed(self) -> bool:
         return any(link.harms() for link in self._links.values())
@@ -129,11 +149,11 @@ class Doors(Network):
             self._carry(caller, source, node, real)
 
     def _carry(self, caller: socket.socket, source: str | None, node: str, real: Address) -> None:
-        host = self._hosts.get(source or CLIENT)
+        host = None if (source, node) in self._anonymous else self._hosts.get(source or CLIENT)
         if source is None:
             source = self._most_harmed(node)
-        if source in (CLIENT, node):
-            there = back = Link(source or "client", node, 0.0, Random(0), http2=False)
+        if (source, node) not in self._links:
+            there = back = Link(source, node, 0.0, Random(0), http2=False)
             route = Route()
         else:
             there, back = self._links[source, node], self._links[node, source]
@@ -148,6 +168,8 @@ class Doors(Network):
             source_host=host,
         )
         route.connections[connection] = None
+        if self._taps and source != node:
+            connection.tap(Tap(self._taps, (source, node), connection.reset))
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
         """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""
@@ -164,7 +186,7 @@ class Doors(Network):
             there, back = self._links[peer, node], self._links[node, peer]
             return "packets" in (there.cut, back.cut), there.cut is not None, there.extra_s
 
-        return max((peer for peer in self.real if peer != node), key=harm, default=CLIENT)
+        return max((peer for peer in self._ends if peer != node), key=harm, default=CLIENT)
 
     def close(self) -> None:
         if self._watching:
@@ -192,6 +214,14 @@ def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
             reason = str(error)
             os.close(lock_fd)
     raise ClusterError(f"no addresses are free for the nodes: {reason}")
+
+
+def _in_front(address: Address) -> socket.socket:
+    """Listen on an external server's port, or on any if that server has bound it on all addresses."""
+    try:
+        return listen(address)
+    except OSError:
+        return listen((address[0], 0))
 
 
 def _hosts(block: int, first: int, ports: Ports) -> dict[str, str]:

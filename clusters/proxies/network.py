@@ -25,6 +25,8 @@ ROUND_TRIPS = 3
 class Network:
     """delays_s: {ordered pair of sites: delay one way}, 0 if missing. seed: decides the jitter."""
 
+    # How long a new fault waits for traffic that shows it.
+    seen_within_s = CUT_SEEN_WITHIN_S
     _stall_limit_s = KEEPALIVE_LIMIT_S
     # How long a round trip may take on top of the links' delays before it counts as unanswered.
     _round_trip_timeout_s = 1.0
@@ -67,7 +69,7 @@ class Network:
 
     async def _until_seen(self, links: Sequence[Link]) -> None:
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + CUT_SEEN_WITHIN_S
+        deadline_s = loop.time() + self.seen_within_s
         seen = 0
         while loop.time() < deadline_s:
             now_seen = sum(_has_held(link) for link in links)
@@ -104,7 +106,7 @@ class Network:
     async def delayed(self, pairs: Sequence[Pair]) -> dict[str, Any]:
         """Return {"a->b": {"delayed_bytes": int}} of the last delay. While it lasts, wait up to 2 s for a byte."""
         links = [self._link(pair) for pair in pairs]
-        deadline_s = time.monotonic() + CUT_SEEN_WITHIN_S
+        deadline_s = time.monotonic() + self.seen_within_s
         while time.monotonic() < deadline_s:
             if any(link.delayed_bytes or not link.extra_s for link in links):
                 break
@@ -168,7 +170,7 @@ class Network:
             self._link(pair)
         facts = {}
         for a, b in pairs:
-            connections = self._between([(a, b)])
+            connections = [each for each in self._between([(a, b)]) if each.counted]
             for connection in connections:
                 connection.reset()
             facts[f"{a}->{b}"] = {"reset_connections": len(connections)}

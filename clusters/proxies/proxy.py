@@ -11,6 +11,7 @@ from functools import partial
 from crosswind.clusters.machine.addresses import Address
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.proxies.links import CutKind, End, Flow, Link
+from crosswind.clusters.proxies.taps import Side, Tap
 
 # Linux: the least time before lost data is sent again, and before a lost SYN is. Both double every time.
 RETRANSMIT_S = 0.2
@@ -48,6 +49,7 @@ class Connection:
     ) -> None:
         """stall_limit_s: a connection that nothing has passed for longer is reset.
         source_host: the address from which the destination sees it come. counted: as of Flow."""
+        self.counted = counted
         self._source_host = source_host
         self._stall_limit_s = stall_limit_s
         self._loop = asyncio.get_running_loop()
@@ -66,6 +68,7 @@ class Connection:
         )
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
+        self._tap: Tap | None = None
         self._passed_on: list[Flow] = []
         if self._silenced():
             self._forward.kept_out = True
@@ -73,6 +76,11 @@ class Connection:
                 link.held_connections += counted and link.cut is not None
         else:
             self._dial()
+
+    def tap(self, tap: Tap) -> None:
+        """Let a tap decide what passes. Call it before the loop runs again."""
+        self._tap = tap
+        self._forward.on_data = partial(_sift, tap, "request", self._forward)
 
     # Opening.
 
@@ -109,6 +117,8 @@ class Connection:
             counted=self._forward.counted,
         )
         self._backward = backward
+        if self._tap:
+            backward.on_data = partial(_sift, self._tap, "reply", backward)
         self._forward.connect(server, backward, self._opened_s + self._round_trip_s + self._there.delay_s)
         backward.connect(
             self._client, self._forward, self._opened_s + self._round_trip_s + self._back.delay_s
@@ -261,6 +271,15 @@ class Proxy:
         self._listener.close()
         for connection in list(self.connections):
             connection.reset()
+
+
+def _sift(tap: Tap, side: Side, flow: Flow, data: bytes) -> None:
+    passed, fate = tap.sift(side, data)
+    flow.take(passed)
+    if fate == "reset":
+        flow.end(End.RESET)
+    elif fate == "hang":
+        flow.fall_silent()
 
 
 def prepare(end: socket.socket) -> None:

@@ -49,6 +49,8 @@ class Described(ABC):
     unfit: tuple[str, ...] = ("cloud",)
     # What it supports for every system.
     capabilities: frozenset[str]
+    # Whether faults of links take "client" as a site.
+    has_client_links = False
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
         self._system = instance(system)
@@ -96,8 +98,16 @@ class Described(ABC):
     async def still_harmed(self) -> list[str]: ...
 
     def node(self, name: str) -> Node:
-        """Return a node as clients see it."""
+        """Return a node with the addresses that lead past all links."""
         return self._direct[name]
+
+    def for_clients(self, name: str) -> Node:
+        """Return a node with the addresses that clients dial."""
+        return self._dialled()[name]
+
+    async def starting(self) -> list[str]:
+        """Return the nodes that are being started again, and are not ready yet."""
+        return []
 
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         return await self._calls.call(function, *arguments)
@@ -155,8 +165,11 @@ class Described(ABC):
         if self.has_leader:
             await self.statuses()
         self._sharded = len(self._terms) > 1
-        self._routes = ClientRoutes(self._direct)
+        self._routes = ClientRoutes(self._dialled())
         self._routes.watch()
+
+    def _dialled(self) -> Mapping[str, Node]:
+        return self._direct
 
     def _as_peers(self) -> list[Node]:
         """Return the nodes with the addresses by which they reach each other."""
@@ -205,7 +218,7 @@ class Described(ABC):
         """Return a logical client. If it is not pinned, it begins with the leader."""
         return UserClient(
             self._system.Client,
-            self._direct,
+            self._dialled(),
             self._calls,
             first=pinned or self._serving_leader() or self._draws.choice(self.layout.served),
             turn=(lambda refused: refused) if pinned else self._turn,
@@ -247,7 +260,7 @@ class Described(ABC):
 
     async def _look(self, name: str) -> bool | None:
         """Return whether a node leads; None: it does not answer."""
-        ask = self._of_role(name, "leads", _accepts)
+        ask = self._of_role(name, "leads", accepts)
         try:
             async with asyncio.timeout(self._ask_timeout_s):
                 return bool(await self._calls.call(ask, self._direct[name])) and self.can_lead(name)
@@ -275,7 +288,7 @@ class Described(ABC):
         return None
 
     async def _ready(self, node: Node) -> bool:
-        return bool(await self._calls.call(self._of_role(node.name, "ready") or _accepts, node))
+        return bool(await self._calls.call(self._of_role(node.name, "ready") or accepts, node))
 
     async def _prepare(self) -> bool:
         await self._calls.call(self._system.prepare, self._as_peers())
@@ -306,7 +319,7 @@ class Described(ABC):
         raise ClusterError(f"after {deadline_s - began_s:g} s (start_s) {otherwise()}{last}")
 
 
-async def _accepts(node: Node) -> bool:
+async def accepts(node: Node) -> bool:
     """Return True if all ports accept connections; raises OSError otherwise."""
     for address in node.listen.values():
         _, writer = await asyncio.open_connection(address.host, address.port)

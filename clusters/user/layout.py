@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.system.servers import External
 
 # The role of all nodes of a system that names no roles.
 NODE = "node"
@@ -93,7 +94,7 @@ def _names(role: object, part: Any) -> list[str]:
         raise ClusterError(
             f"a role is called {role!r}; use letters, digits, - and _, but not {', '.join(RESERVED)}"
         )
-    if not hasattr(part, "start"):
+    if not hasattr(part, "start") and not isinstance(part, External):
         raise ClusterError(
             f"role {role} is {part!r}; expected crosswind.Program(…), or an object with `start`"
         )

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
+import socket
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,7 +16,9 @@ from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
+from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.user.members import Members
+from crosswind.clusters.user.traps import Traps
 from crosswind.system.interface import Address, Node
 
 # One way, between every two nodes.
@@ -27,13 +30,15 @@ STALL_LIMIT_S = 20.0
 class SystemCluster(Members):
     """Nodes of one system, each a tree of processes in a directory of its own.
 
-    Verbs and facts are as nemesis/nemesis.py has them. Between nodes there are links; clients dial nodes
-    directly.
+    Verbs and facts are as nemesis/nemesis.py has them. Between nodes there are links.
+    clients: whether clients dial through links too, for the faults that need it
+    scripted: for a scripted test: as with `clients`, and there are `traps`
     links: False: the nodes dial each other directly too, to measure what links cost
     disks: whether each node's files are on a disk that can lose power (disks/), for the faults that need it
     """
 
     name = "local"
+    capabilities = Members.capabilities | {"reset", "lose-reply"}
 
     def __init__(
         self,
@@ -44,9 +49,13 @@ class SystemCluster(Members):
         data_dir: Path,
         links: bool = True,
         disks: bool = False,
+        clients: bool = False,
+        scripted: bool = False,
     ) -> None:
         super().__init__(system, seed, nodes, data_dir)
         self._has_links = links
+        self.has_client_links = clients or scripted
+        self.traps = Traps(self._ask) if scripted else None
         self._seed = seed
         self._disks = Disks() if disks else None
 
@@ -105,6 +114,11 @@ class SystemCluster(Members):
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
             harmless=[harmless] if isinstance(harmless, str) else list(harmless),
+            clients=self.has_client_links,
+            scripted=self.traps is not None,
+            external={name: await _resolved(name, at) for name, at in self.external.items()},
+            # Only peers dial back. Others call from 127.0.0.1, which Redis and PostgreSQL admit by default.
+            anonymous=[(a, b) for a in self.nodes for b in self.nodes if self.roles[a] != self.roles[b]],
         )
 
     async def _open(self) -> None:
@@ -122,7 +136,27 @@ class SystemCluster(Members):
             self._direct[name] = replace(self._places[name], address=real)
         if self._disks:
             await self._disks.mount({name: node.directory for name, node in self._places.items()})
-        await self._ask("measure", path=str(self._data_dir / host.LAG))
+        if self.traps is None:  # a script judges no time bounds
+            await self._ask("measure", path=str(self._data_dir / host.LAG))
+
+    def _dialled(self) -> Mapping[str, Node]:
+        return self._places if self.has_client_links else self._direct
+
+    async def reset(self, links: Sequence[Pair]) -> Facts:
+        return await self._ask("reset", links=list(links))
+
+    async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
+        return await self._ask("lose_replies", links=list(links), share=share, wait=self.traps is None)
+
+    async def keep_replies(self, links: Sequence[Pair]) -> Facts:
+        return await self._ask("keep_replies", links=list(links))
 
     async def traffic(self) -> Facts:
-        return await super().traffic() | {"bypasses": await self.bypasses(), "restarts": self._restarts}
+        return await super().traffic() | {"bypasses": await self.bypasses(), "restarts": self.restarts}
+
+
+async def _resolved(role: str, name: str) -> str:
+    try:
+        return await asyncio.to_thread(socket.gethostbyname, name)
+    except (OSError, UnicodeError):
+        raise ClusterError(f"role {role}: {name} has no IPv4 address; give External one that has") from None

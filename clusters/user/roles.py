@@ -15,11 +15,12 @@ from crosswind.clusters.machine import host
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.process.supervised import Supervised
-from crosswind.clusters.user.base import Described
+from crosswind.clusters.user.base import Described, accepts
 from crosswind.clusters.user.client import describe
 from crosswind.clusters.user.starting import Output, checked, command_of
 from crosswind.system.interface import Node
 from crosswind.system.program import PlaceholderError
+from crosswind.system.servers import External
 
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
@@ -41,15 +42,47 @@ class Roles(Described, Supervised):
         self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
         self._down: set[str] = set()  # those that a fault has ended
         self._was_ready: set[str] = set()
-        self._restarts: list[Facts] = []
+        self._unready: set[str] = set()  # since they have ended by themselves
+        self.external = {role: part.host for role, part in self._parts.items() if isinstance(part, External)}
+        self.restarts: list[Facts] = []
         self._restarting: dict[str, asyncio.Task[None]] = {}
 
     async def _start_roles(self) -> None:
         for role, names in self._by_role(self.nodes).items():
-            await self.start_nodes(names)
+            await (self._reach(role) if role in self.external else self.start_nodes(names))
             if hasattr(self._parts.get(role), "prepare"):
                 failed = f"`prepare` of role {role} does not succeed"
                 await self._until(partial(self._prepare_role, role), partial(str, failed))
+
+    async def _reach(self, name: str) -> None:
+        node = self._direct[name]
+        try:
+            async with asyncio.timeout(self.options.catch_up_s):
+                await accepts(node)
+        except OSError as error:
+            raise ClusterError(
+                f"{name} does not answer at {node.host}:{node.port} ({describe(error)}); start that server first"
+            ) from None
+
+    def _expect_ours(self, nodes: Sequence[str]) -> None:
+        for name in self.external.keys() & nodes:
+            raise ClusterError(
+                f"{name} runs already, so only its connections can be harmed; aim at another role"
+            )
+
+    async def starting(self) -> list[str]:
+        for name in self._unready - self._down:
+            if (
+                self._restarting[name].done()
+                and not await self.unready(name)
+                and self._restarting[name].done()
+            ):
+                self._unready.discard(name)
+        return sorted(self._unready - self._down)
+
+    async def pause(self, nodes: Sequence[str]) -> Facts:
+        self._expect_ours(nodes)
+        return await super().pause(nodes)
 
     def _as_peers(self) -> list[Node]:
         return list(self._places.values())
@@ -88,7 +121,8 @@ class Roles(Described, Supervised):
     def _note_exit(self, facts: Facts) -> None:
         name = facts["node"]
         if self._of_role(name, "restart") is True and name in self._was_ready and not self._may_end(name):
-            self._restarts.append(facts)
+            self.restarts.append(facts)
+            self._unready.add(name)
             self._restarting[name] = asyncio.create_task(self._restart(name))
         else:
             super()._note_exit(facts)
@@ -103,6 +137,7 @@ class Roles(Described, Supervised):
 
     async def _take_down(self, nodes: Sequence[str]) -> None:
         """Keep the nodes from being restarted, after a restart that is under way."""
+        self._expect_ours(nodes)
         if under_way := [self._restarting[name] for name in nodes if name in self._restarting]:
             await asyncio.wait(under_way)
         self._down.update(nodes)
@@ -123,7 +158,7 @@ class Roles(Described, Supervised):
         """Starts what is not running; returns once it is ready."""
         ended = len(self.exits)
         facts: Facts = {}
-        for names in self._by_role(nodes).values():
+        for names in self._by_role([name for name in nodes if name not in self.external]).values():
             facts.update(zip(names, await asyncio.gather(*map(self._start_node, names)), strict=True))
             await asyncio.gather(*(self._until_ready(name, ended) for name in names))
         return facts
@@ -147,7 +182,8 @@ class Roles(Described, Supervised):
         if facts["pid"] != facts["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
             self._outputs[name].begin(written)
-            self._direct[name] = replace(self._direct[name], pid=facts["pid"])
+            for book in (self._direct, self._places):
+                book[name] = replace(book[name], pid=facts["pid"])
         return facts
 
     async def _until_ready(self, name: str, ended: int) -> None:

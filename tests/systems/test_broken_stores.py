@@ -53,6 +53,8 @@ CHURN = Scene("register", "churn", "leaders", {"after_ms": 0, "for_ms": 1800})
 SLOW_ACK = Scene("register", "slow-ack", "isolated", FIRST | {"before_ms": 0, "late_ms": 400})
 DEPOSED = Scene("register", "deposed", "old", KILLED | {"while_ms": 1000})
 BARE_MAJORITY = Scene("set", "bare-majority", "with-old-leader")
+LOSE_REPLY = Scene("set", "lose-reply", "callers", {"share": 0.3}, nodes=1)
+RESET = Scene("set", "reset", "callers", {"every_ms": 10}, nodes=1)
 
 # Which contradiction of a stale replica is the smallest depends on the timing.
 STALE = {"stale-read", "two-values-at-once", "not-linearizable"}
@@ -75,6 +77,8 @@ BROKEN = [
     (DISK, stores.Shards, stores.IgnoresDiskErrors, LOST),
     (BIT_ROT, stores.Shards, stores.NoChecksum, UNEXPECTED),
     (MEMBERSHIP, stores.Shards, stores.NoHandover, LOST),
+    (LOSE_REPLY, stores.Retries, stores.RetriesUnderNewKey, {"duplicate-element"}),
+    (RESET, stores.Setsid, stores.ResetMeansFailed, UNEXPECTED),
     (CHURN, stores.Led, stores.LedGoesOnAlone, STALE),
     (SLOW_ACK, stores.Led, stores.LedGoesOnAlone, STALE),
     (DEPOSED, stores.Led, stores.LedGoesOnAlone, STALE),

@@ -233,6 +233,37 @@ class SetsidTimeoutMeansFailed(Setsid):
                 raise Fail("timed out") from None
 
 
+class ResetMeansFailed(Setsid):
+    failed = (ConnectionError,)
+
+
+class Retries(Setsid):
+    """Its client sends an element once more, under the same key, if the connection breaks."""
+
+    class Client(Quorum.Client):
+        retry_key = 0
+
+        def __init__(self, node, nodes):
+            super().__init__(node, nodes)
+            self.address = node.address["store"]
+
+        def add(self, element):
+            try:
+                super().add(2 * element)
+            except ConnectionError:
+                self.close()
+                Connection.__init__(self, self.address, timeout_s=1.2)
+                super().add(2 * element + self.retry_key)
+
+        def members(self):
+            return [key // 2 for key in super().members()]
+
+
+class RetriesUnderNewKey(Retries):
+    class Client(Retries.Client):
+        retry_key = 1
+
+
 class Queue(Quorum):
     """One node, which delivers an element again if its consumer disconnects."""
 

@@ -1,0 +1,35 @@
+"""The links on which clients and nodes call servers: what lose-reply and reset have in common."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crosswind.nemesis.evidence import conclude, count, name
+from crosswind.nemesis.nemesis import CLIENT, Cluster, Evidence, Facts, Link, Step
+from crosswind.nemesis.targets import aimed_at, links_touching
+
+# "callers": the connections of clients, and those between different roles. "all": also those within a role.
+WEIGHTS = {"callers": 3, "all": 1}
+
+
+def calls(cluster: Cluster, step: Step) -> tuple[Link, ...]:
+    """Return the links (caller, server) that a step hits."""
+    aimed, roles = aimed_at(cluster, step.aim), cluster.roles
+    return step.links or (
+        *((CLIENT, node) for node in aimed),
+        *(
+            (a, b)
+            for a, b in links_touching(aimed, cluster.nodes)
+            if step.target == "all" or roles[a] != roles[b]
+        ),
+    )
+
+
+def counted(facts: Facts, links: Sequence[Link], what: str, complaint: str) -> Evidence:
+    """Return the evidence of a fault that is proven if any link has counted `what`."""
+    hit = {link: number for link in links if (number := count(facts, link, what))}
+    nodes = dict.fromkeys(end for link in hit or links for end in link if end != CLIENT)
+    where = ", ".join(map(name, hit)) if len(hit) <= 3 else f"{len(hit)} links"
+    total = sum(hit.values())
+    proof = f"{what.replace('_', ' ')}: {total} on {where}"
+    return conclude(list(nodes), {"links": facts, what: total}, [] if hit else [complaint], proof)
