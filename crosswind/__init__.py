@@ -13,15 +13,42 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from crosswind import _moved
+
+_moved.install()
+
 if TYPE_CHECKING:
+    from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime, eventually, start
+    from crosswind.system.servers import External, Postgres, Redis
     from crosswind.harness.recording import Recording
     from crosswind.clusters.disks.disk import Disk
     from crosswind.harness.api import run
     from crosswind.system.interface import Fail, Fault, Node, Start
     from crosswind.system.program import Program
 
-__all__ = ["Disk", "Fail", "Fault", "Node", "Program", "Recording", "Start", "run"]
+__all__ = [
+    "App",
+    "Crashed",
+    "Disk",
+    "External",
+    "Fail",
+    "Fault",
+    "NoEffect",
+    "Node",
+    "NotInTime",
+    "Postgres",
+    "Program",
+    "Recording",
+    "Redis",
+    "Start",
+    "eventually",
+    "run",
+    "start",
+]
 _HOMES = {
+    **dict.fromkeys(("App", "Crashed", "NoEffect", "NotInTime"), "crosswind.harness.scripted"),
+    **dict.fromkeys(("eventually", "start"), "crosswind.harness.scripted"),
+    **dict.fromkeys(("External", "Postgres", "Redis"), "crosswind.system.servers"),
     "Disk": "crosswind.clusters.disks.disk",
     "Program": "crosswind.system.program",
     "Recording": "crosswind.harness.recording",

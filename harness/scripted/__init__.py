@@ -1,0 +1,8 @@
+"""Scripted tests: a running system in the hands of a test, with faults as blocks (docs/scripted-tests.md)."""
+
+from crosswind.harness.scripted.app import App, start
+from crosswind.harness.scripted.at_exchange import AT_EXCHANGE, Seen
+from crosswind.harness.scripted.errors import Crashed, NoEffect, NotInTime
+from crosswind.harness.scripted.waiting import eventually
+
+__all__ = ["AT_EXCHANGE", "App", "Crashed", "NoEffect", "NotInTime", "Seen", "eventually", "start"]

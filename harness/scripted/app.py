@@ -1,0 +1,286 @@
+"""`crosswind.start`, and the running system that it hands to a test."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any, Self
+
+from crosswind.clusters.user.base import Described
+from crosswind.harness.defaults import NODES, seed_of_test
+from crosswind.harness.errors import PlanError
+from crosswind.harness.scripted.at_exchange import AT_EXCHANGE, Aim, AtExchange, Seen, seen
+from crosswind.harness.scripted.blocks import Block, OfSteps
+from crosswind.harness.scripted.clusters import Maker, maker, system_of
+from crosswind.harness.scripted.errors import NotInTime, seconds
+from crosswind.harness.scripted.session import Session
+from crosswind.harness.scripted.steps import Names, Steps
+from crosswind.harness.scripted.waiting import Check, Waiting
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.nemesis import Facts, Nemesis
+from crosswind.nemesis.own import OwnFault
+from crosswind.nemesis.targets import find_leader
+from crosswind.system.interface import Address, Node
+from crosswind.system.loading import instance
+
+
+def start(
+    system: Any = None,
+    *,
+    nodes: int = NODES,
+    seed: int | None = None,
+    disks: bool = False,
+    network: str | None = None,
+    cluster: str = "local",
+    object_store: bool = False,
+    **roles: Any,
+) -> App:
+    """Return a system that runs for the time of a `with` or `async with` block.
+
+    system: a class as for `run`, though it needs no Client; an object of one; or a value of --system
+    roles:  in place of a system, as in start(db=crosswind.Redis())
+    nodes:  how many, unless the system decides
+    seed:   decides what a fault leaves open; None: that of --seed, or a drawn one
+    disks:  put the nodes' files on disks that can fail and lose power
+    network: "proxies" or "hosts"; None: as the class or --network says, and else the proxies
+    cluster, object_store: where the orchestrator runs, and whether it has MinIO
+    """
+    __tracebackhide__ = True
+    system, seed = system_of(system, roles), seed_of_test() if seed is None else seed
+    return App(
+        system,
+        seed,
+        maker(system, seed, nodes, cluster, network=network, disks=disks, store=object_store),
+        disks=disks,
+    )
+
+
+class App:
+    """A running system. A name is that of a role or a node; as the end of a link, "client" is the test itself."""
+
+    def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool) -> None:
+        self.system, self.seed, self._make, self._disks = system, seed, make, disks
+        self._started: tuple[Session, Steps] | None = None
+
+    def __enter__(self) -> Self:
+        __tracebackhide__ = True
+        session = self._new_session()
+        try:
+            session.loop.do(self._start(session))
+        except BaseException:
+            session.loop.close()
+            raise
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        __tracebackhide__ = True
+        try:
+            if error is None:
+                self._session.loop.do(self._session.finish())
+            elif not isinstance(error, KeyboardInterrupt):
+                self._session.explain(error)
+        finally:
+            self._session.loop.close()
+
+    async def __aenter__(self) -> Self:
+        session = self._new_session()
+        try:
+            await asyncio.to_thread(session.loop.do, self._start(session))
+        except BaseException:
+            await asyncio.to_thread(session.loop.close)
+            raise
+        return self
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        await asyncio.to_thread(self.__exit__, kind, error, trace)
+
+    def _new_session(self) -> Session:
+        if self._started and self._session.loop.is_open:
+            raise PlanError("this system runs already; call crosswind.start again for another")
+        return Session(self.system, self.seed)
+
+    async def _start(self, session: Session) -> None:
+        await session.start(self._make)
+        self._started = session, Steps(session.cluster, self.seed, disks=self._disks)
+
+    def _parts(self) -> tuple[Session, Steps]:
+        if self._started is None:
+            raise PlanError("the system has not started; write `with crosswind.start(…) as app:`")
+        return self._started
+
+    @property
+    def _session(self) -> Session:
+        return self._parts()[0]
+
+    @property
+    def _steps(self) -> Steps:
+        return self._parts()[1]
+
+    # The system.
+
+    @property
+    def directory(self) -> Path:
+        """Return a temporary directory for the test. Each local node runs in a folder of it that has its name."""
+        return self._session.directory
+
+    @property
+    def roles(self) -> dict[str, str]:
+        """Return {node: its role}."""
+        return dict(self._steps.roles)
+
+    @property
+    def names(self) -> list[str]:
+        return list(self.roles)
+
+    @property
+    def external(self) -> list[str]:
+        """Return the servers that ran already."""
+        return list(getattr(self._session.cluster, "external", ()))
+
+    @property
+    def restarts(self) -> list[Facts]:
+        """Return {"node", "time_ns", "code"} for each time that a role with restart=True has ended by itself."""
+        return list(getattr(self._session.cluster, "restarts", ()))
+
+    @property
+    def story(self) -> list[str]:
+        """Return a line for each fault and each exit so far."""
+        return self._session.story()
+
+    def node(self, name: str, *, direct: bool = False) -> Node:
+        """Return a node, or the first of a role. direct: with addresses that lead past all faults of links"""
+        cluster, name = self._session.cluster, self._steps.nodes(name)[0]
+        if isinstance(cluster, Described):
+            return cluster.node(name) if direct else cluster.for_clients(name)
+        site = cluster.client_sites[0]
+        known = cluster.addresses(site) | cluster.worker_addresses(site)
+        book = {"grpc": Address(known[name])} if name in known else {}
+        return Node(name, self.directory / name, book, book, role=self.roles[name])
+
+    def address(self, name: str, port: str | None = None, *, direct: bool = False) -> Address:
+        """Return where the test reaches a node. port: its name; by default the first"""
+        book = self.node(name, direct=direct).address
+        if (port := port or next(iter(book), "")) not in book:
+            raise PlanError(
+                f"{name} has no port {port}".strip() + f"; its role names: {', '.join(book) or 'none'}"
+            )
+        return book[port]
+
+    def leader(self, within_s: float = 15.0) -> str:
+        """Wait for a leader that no fault has paused or ended, and return its name."""
+        __tracebackhide__ = True
+        session = self._session
+        if not getattr(session.cluster, "has_leader", True):
+            raise PlanError("this system has no leaders; give its class a method `leads`")
+        try:
+            return str(self.eventually(lambda: session.loop.do(find_leader(session.cluster)), within_s))
+        except NotInTime as error:
+            raise NotInTime(f"no node leads within {within_s:g} s") from error.__cause__
+
+    def output(self, name: str) -> str:
+        """Return what the nodes of this name have written, in all their starts."""
+        return "".join(self._session.loop.do(self._session.output(node)) for node in self._steps.nodes(name))
+
+    def exchanges(self, since: int = 0) -> list[Seen]:
+        """Return the last 10,000 requests and replies, from this index on."""
+        return self._session.loop.do(seen(self._session, since))
+
+    def bypasses(self) -> list[str]:
+        """Return a sentence for each way around the links that nodes were seen to take."""
+        cluster = self._session.cluster
+        return self._session.loop.do(cluster.bypasses()) if hasattr(cluster, "bypasses") else []
+
+    # Checks.
+
+    def eventually(self, check: Check, within_s: float = 10.0) -> Any:
+        """Repeat a check until it returns something true, and return that. Await it if the check is async."""
+        __tracebackhide__ = True
+        return Waiting(check, seconds("within_s", within_s), self._session, stays=False).run()
+
+    def stays(self, check: Check, for_s: float = 1.0) -> Any:
+        """Repeat a check for a time, and fail as soon as it is not true. Await it if the check is async."""
+        __tracebackhide__ = True
+        return Waiting(check, seconds("for_s", for_s), self._session, stays=True).run()
+
+    def settle(self) -> None:
+        """Wait until every node that is being started again is ready."""
+        __tracebackhide__ = True
+        self._session.loop.do(self._session.settle())
+
+    # Faults.
+
+    def fault(
+        self,
+        kind: Any,
+        source: Names = "",
+        target: Names = "",
+        *,
+        at: str = "",
+        exact: bool = False,
+        nth: int = 1,
+        wait_s: float = 5.0,
+        **options: Any,
+    ) -> Block:
+        """Return a fault as a block, whose end raises NoEffect unless the fault is proven.
+
+        kind: lose-request, lose-reply, hang or crash, which hit one exchange of a caller (source) with a server
+              (target); a value of --nemesis, at some nodes or between two ends; or a fault of your own
+        at:   a text in the exchange or in its name. exact: its whole name. nth: which of those that match
+        wait_s:  how long the end of the block waits for that exchange
+        options: those of the nemesis' steps, `mode` for their target, and `one_way` for links
+        """
+        __tracebackhide__ = True
+        if isinstance(kind, str) and ":" in kind and source == "":
+            kind, _, source = kind.partition(":")
+        ends = " -> ".join(str(end) for end in (source, target) if end)
+        if not self._hits_one_exchange(kind, target, options, is_aimed=(at, exact, nth) != ("", False, 1)):
+            nemesis = self._nemesis(kind)
+            steps = self._steps.of(nemesis, source or getattr(kind, "aim", source), target, options)
+            return OfSteps(self._session, f"{nemesis.name} {ends}".strip(), steps)
+        if kind not in (*AT_EXCHANGE, "reset"):
+            raise PlanError(f"{kind} is no fault of one exchange; these are: {', '.join(AT_EXCHANGE)}, reset")
+        if options or not target:
+            raise PlanError(f"{kind} takes a caller and a server, and the options at, exact, nth and wait_s")
+        aim = Aim(kind, self._steps.links(source, target), at, exact, nth, seconds("wait_s", wait_s))
+        return AtExchange(self._session, f"{kind} {ends}", aim, self._steps)
+
+    def _hits_one_exchange(self, kind: Any, target: Names, options: Facts, *, is_aimed: bool) -> bool:
+        if kind == "lose-reply" and not is_aimed:  # it is a fault of runs, too
+            return bool(target and not options and getattr(self._session.cluster, "traps", None))
+        return is_aimed or kind in tuple(AT_EXCHANGE)
+
+    def _nemesis(self, kind: Any) -> Nemesis:
+        if hasattr(kind, "inject") and isinstance(self._session.cluster, Described):
+            own, known = instance(kind), self._session.own_faults
+            name = f"{getattr(own, 'name', type(own).__name__)} #{len(known) + 1}"
+            return known.setdefault(name, OwnFault(name, own))
+        if kind not in (able := self._steps.supported()):
+            able += AT_EXCHANGE if getattr(self._session.cluster, "traps", None) else ()
+            raise PlanError(
+                f"this system has no fault {kind!r}; it supports: {', '.join(dict.fromkeys(able))}"
+            )
+        return NEMESES[kind]
+
+    def killed(self, name: str, *more: str) -> Block:
+        """Kill nodes with SIGKILL. The end of the block starts them, and waits until they are ready."""
+        return self.fault("kill", [name, *more] if more else name)
+
+    def stopped(self, name: str, *more: str) -> Block:
+        """Do as `killed` does, with SIGTERM."""
+        return self.fault("stop", [name, *more] if more else name)
+
+    def paused(self, name: str, *more: str) -> Block:
+        return self.fault("pause", [name, *more] if more else name)
+
+    def partition(self, a: Names, b: Names = "", **options: Any) -> Block:
+        """Cut the links between two ends, or between one and all other nodes."""
+        return self.fault("partition", a, b, **options)
+
+    def reset(self, a: Names, b: Names) -> int:
+        """Reset the connections between two ends now, and return their number. Raises NoEffect if none opens."""
+        __tracebackhide__ = True
+        with OfSteps(
+            self._session, f"reset {a} -> {b}", self._steps.of(self._nemesis("reset"), a, b, {})
+        ) as done:
+            pass
+        return sum(each.facts["reset_connections"] for each in done.evidence)

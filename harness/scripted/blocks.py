@@ -1,0 +1,118 @@
+"""Faults as blocks: they begin with `with` or `async with`, and end with their proof."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Self
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.errors import PlanError
+from crosswind.harness.scripted.errors import NoEffect
+from crosswind.harness.scripted.session import Session
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import Evidence, Step
+
+
+class Block(ABC):
+    """A fault for the time of a block. hit: after the block, what the fault has hit, or None"""
+
+    def __init__(self, session: Session, name: str) -> None:
+        self._session, self._name = session, name
+        self.hit: str | None = None
+        session.unused[self] = f"{name} never began; a fault is a block: `with app.…:`"
+
+    @abstractmethod
+    async def begin(self) -> None: ...
+
+    @abstractmethod
+    async def end(self, *, failed: bool) -> str:
+        """End the fault, and return why it is not proven, or "". failed: whether the block has raised"""
+
+    def release(self) -> None:  # noqa: B027
+        """Reset the connection that the fault has left hanging, if there is one."""
+
+    def __enter__(self) -> Self:
+        __tracebackhide__ = True
+        self._session.unused.pop(self, None)
+        self._session.loop.do(self._session.check())
+        self._session.loop.do(self.begin())
+        return self
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        __tracebackhide__ = True
+        if isinstance(error, KeyboardInterrupt):  # the cluster ends next
+            return
+        unproven = self._session.loop.do(self.end(failed=error is not None))
+        if error is not None:
+            self._session.explain(error)
+            return
+        self._session.loop.do(self._session.check())
+        if unproven:
+            raise NoEffect(f"{self._name} had no effect: {unproven}")
+
+    async def __aenter__(self) -> Self:
+        entering = asyncio.ensure_future(asyncio.to_thread(self.__enter__))
+        try:
+            return await asyncio.shield(entering)
+        except asyncio.CancelledError as error:
+            await entering
+            await self.__aexit__(None, error, None)
+            raise
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        await asyncio.to_thread(self.__exit__, kind, error, trace)
+
+
+class OfSteps(Block):
+    """A fault of a run. evidence: after the block, the proof of each step"""
+
+    def __init__(self, session: Session, name: str, steps: Sequence[Step]) -> None:
+        super().__init__(session, name)
+        self._steps = steps
+        self.evidence: list[Evidence] = []
+
+    async def begin(self) -> None:
+        await self._session.settle()
+        for step in self._steps:
+            self._expect_free(step)
+        self._session.active += self._steps
+        try:
+            await self._all(self._steps)
+        except ClusterError:
+            with contextlib.suppress(ClusterError):
+                await self.end(failed=True)
+            raise
+
+    def _expect_free(self, step: Step) -> None:
+        state = in_force(self._session.cluster).silenced.get(step.aim)
+        if state and (state, step.nemesis) != ("paused", "kill"):
+            raise PlanError(f"{self._name}: {step.aim} is {state} already; end that block first")
+        if any(
+            other.nemesis == step.nemesis and set(other.links) & set(step.links)
+            for other in self._session.active
+        ):
+            raise PlanError(f"{self._name}: these links have that fault already; end that block first")
+
+    async def end(self, *, failed: bool) -> str:
+        roles, self.evidence = self._session.cluster.roles, []
+        for step in self._steps:
+            self._session.active.remove(step)
+        for role in dict.fromkeys([*roles.values(), None]):  # in the order in which roles start
+            heals = [replace(step, action="heal") for step in self._steps if roles.get(step.aim) == role]
+            self.evidence += await self._all(heals)
+        unproven = "; ".join(each.summary for each in self.evidence if not each.took_effect)
+        self.hit = None if unproven else "; ".join(each.summary for each in self.evidence)
+        return unproven
+
+    async def _all(self, steps: Sequence[Step]) -> list[Evidence]:
+        """Carry steps out at the same time, since replicas may be ready only together."""
+        acts = [self._session.loop.spawn(self._session.act(step)) for step in steps]
+        await asyncio.gather(*acts, return_exceptions=True)
+        evidence = [act.result() for act in acts]
+        if steps:
+            await self._session.recover()
+        return evidence

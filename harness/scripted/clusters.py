@@ -1,0 +1,73 @@
+"""Makes the cluster of a scripted test, which is the one that a run would make."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from crosswind.clusters.machine import host
+from crosswind.clusters.user.layout import MOST_OF_A_ROLE
+from crosswind.clusters.user.local import SystemCluster
+from crosswind.harness.errors import PlanError
+from crosswind.harness.network import for_script
+from crosswind.harness.plan import SIMULATOR, Plan
+from crosswind.harness.protocols import Cluster
+from crosswind.harness.system import backend_of, check_installed
+from crosswind.system import ORCHESTRATOR
+from crosswind.system.interface import WAYS
+from crosswind.system.loading import LoadError, instance, load
+
+# Makes a cluster in an empty directory.
+Maker = Callable[[Path], Cluster]
+
+
+def system_of(given: Any, roles: Mapping[str, Any]) -> Any:
+    """Return the object that describes the system, or the orchestrator's name. Raises PlanError."""
+    if given is not None and roles:
+        raise PlanError(f"start got a system and {', '.join(roles)}=; give it either a system or roles")
+    if given == ORCHESTRATOR:
+        return given
+    if roles or isinstance(given, Mapping):
+        return SimpleNamespace(roles=roles or given)
+    try:
+        system = instance(load(str(given)) if isinstance(given, (str, Path)) else given)
+    except LoadError as error:
+        raise PlanError(str(error)) from None
+    if not any(hasattr(system, way) for way in WAYS):
+        raise PlanError(
+            f"{type(system).__name__} is no system: expected a class with one of {', '.join(WAYS)},"
+            " or roles, as in start(db=crosswind.Redis())"
+        )
+    return system
+
+
+def maker(
+    system: Any, seed: int, nodes: int, cluster: str, *, network: str | None, disks: bool, store: bool
+) -> Maker:
+    """Return what makes the system's cluster. Raises PlanError or ClusterError if this machine cannot run it."""
+    if type(nodes) is not int or not 1 <= nodes <= MOST_OF_A_ROLE:
+        raise PlanError(f"nodes is {nodes!r}; expected a number from 1 to {MOST_OF_A_ROLE}")
+    if system == ORCHESTRATOR:
+        plan = Plan(
+            "register", ("kill", *["power-off"] * disks, *["minio"] * store), seed, cluster, nodes=nodes
+        )
+        if plan.cluster == SIMULATOR:
+            raise PlanError('a script needs real time; use cluster="local" or "docker"')
+        plan.subject.check_machine(plan)
+        return lambda directory: plan.subject.cluster(plan, directory)
+    if cluster != "local" or store:
+        raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
+    backend = backend_of(system, for_script(system, network))
+    backend.check(system)
+    check_installed(system)
+    host.check_limits()
+    how: dict[str, Any] = {"scripted": True} if backend is SystemCluster else {}
+    if disks:
+        if not hasattr(backend, "check_disks"):
+            raise PlanError("a system that runs already keeps its own disks; leave disks=True out")
+        backend.check_disks()
+        how["disks"] = True
+    names = tuple(getattr(system, "nodes", [f"node-{number + 1}" for number in range(nodes)]))
+    return lambda directory: backend(system, seed, names, data_dir=directory, **how)

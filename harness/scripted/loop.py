@@ -1,0 +1,74 @@
+"""An event loop in a thread of its own, so that a cluster lives on while the test blocks, or sits in a debugger."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from concurrent.futures import Future
+from threading import Thread
+from typing import Any, TypeVar
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.errors import PlanError
+from crosswind.harness.scripted.errors import Crashed, NoEffect
+
+T = TypeVar("T")
+# Their messages say all; a traceback through the loop would only hide them.
+_TOLD = (ClusterError, PlanError, Crashed, NoEffect)
+
+
+class Loop:
+    """Runs work for other threads until it is closed. last: what it does then, once all other work is cancelled"""
+
+    def __init__(self, last: Callable[[], Awaitable[None]]) -> None:
+        self._loop = asyncio.new_event_loop()
+        self._work: set[asyncio.Task[Any]] = set()
+        self._closing = asyncio.Event()
+        self._closed: Future[None] = Future()
+        self.is_open = True
+        Thread(target=self._run, args=(last,), name="crosswind", daemon=True).start()
+
+    def do(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine in the loop, and block until it ends."""
+        __tracebackhide__ = True
+        if not self.is_open:
+            work.close()
+            raise PlanError("the system has ended; use it only within `with crosswind.start(…)`")
+
+        async def tracked() -> T:
+            return await self.spawn(work)
+
+        try:
+            return asyncio.run_coroutine_threadsafe(tracked(), self._loop).result()
+        except _TOLD as error:
+            raise error.with_traceback(None) from None
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Begin work that `close` cancels. Call it in the loop."""
+        task = asyncio.create_task(work)
+        self._work.add(task)
+        task.add_done_callback(self._work.discard)
+        return task
+
+    def close(self) -> None:
+        """Block until the loop has ended. It ends in order even if this call is interrupted."""
+        if self.is_open:
+            self.is_open = False
+            self._loop.call_soon_threadsafe(self._closing.set)
+        self._closed.result()
+
+    def _run(self, last: Callable[[], Awaitable[None]]) -> None:
+        async def serve() -> None:
+            await self._closing.wait()
+            for task in self._work:
+                task.cancel()
+            await asyncio.gather(*self._work, return_exceptions=True)
+            await last()
+
+        try:
+            with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                runner.run(serve())
+        except BaseException as error:
+            self._closed.set_exception(error)
+        else:
+            self._closed.set_result(None)

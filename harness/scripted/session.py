@@ -1,0 +1,161 @@
+"""The cluster of a scripted test from its start to its end: its faults, its health, and what happened."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.machine.supervisor_client import last_lines
+from crosswind.clusters.user.base import POLL_S, START_TIMEOUT_S, Described
+from crosswind.clusters.user.running import RunningCluster
+from crosswind.clusters.user.starting import LOGS
+from crosswind.harness.injector import Injector
+from crosswind.harness.recorder import Recorder
+from crosswind.harness.scripted.clusters import Maker
+from crosswind.harness.scripted.errors import Crashed, NoEffect
+from crosswind.harness.scripted.loop import Loop
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import Evidence, Nemesis, Step
+from crosswind.reports.secrets import Secrets
+
+STORY_LINES = 20
+_HEADING = "what Crosswind did"
+
+
+class Session:
+    """One cluster. Its coroutines run in `loop`.
+
+    own_faults: {name: nemesis} of users' own. reviving: {a block: the crashed node that it starts again}
+    unused:     {a block or a check that the test has made but not begun: what to say about it}
+    """
+
+    def __init__(self, system: Any, seed: int) -> None:
+        self._scratch = temporary()
+        self._secrets, self._seed = Secrets(system), seed
+        self.directory, self.began_s = Path(self._scratch.name), time.monotonic()
+        self.cluster: Any = None
+        self.own_faults: dict[str, Nemesis] = {}
+        self.active: list[Step] = []
+        self.reviving: dict[object, str] = {}
+        self.unused: dict[object, str] = {}
+        self._events: list[tuple[float, str]] = []
+        self._exits_told = 0
+        self._failure: asyncio.Task[ClusterError] | None = None
+        self.loop = Loop(self._stop)
+
+    async def start(self, make: Maker) -> None:
+        self.cluster = make(self.directory)
+        self._injector = Injector((), self.cluster, Recorder(), math.inf, known=self.own_faults)
+        await self.cluster.start()
+        if hasattr(self.cluster, "failure"):
+            self._failure = self.loop.spawn(self.cluster.failure())
+        self.tell(f"ready: {', '.join(self.cluster.nodes)}")
+
+    async def _stop(self) -> None:
+        with self._scratch:
+            if self.cluster is None:
+                return
+            try:
+                if self.own_faults or isinstance(
+                    self.cluster, RunningCluster
+                ):  # these faults would outlive the cluster
+                    await self._injector.heal()
+            finally:
+                await self.cluster.stop()
+
+    async def act(self, step: Step) -> Evidence:
+        """Inject or heal a fault as a run does. Raises ClusterError if that fails."""
+        errors = len(self._injector.errors)
+        evidence = await self._injector.act(step)
+        self.tell(
+            f"{step.word} begins" if step.action == "inject" else f"{step.word} ends: {evidence.summary}"
+        )
+        if len(self._injector.errors) > errors:
+            self._exits_told = len(self.cluster.exits)
+            raise ClusterError(self._secrets.hide(f"{step.word}: {evidence.summary}"))
+        return evidence
+
+    async def recover(self) -> None:
+        """Do the operator's work after a fault has begun or ended."""
+        if isinstance(self.cluster, Described):
+            await self.cluster.recover(lambda: in_force(self.cluster).silenced)
+
+    async def check(self) -> None:
+        """Raise Crashed, once for each node that has ended unasked, or ClusterError if the cluster has failed."""
+        if self._failure is not None and self._failure.done():
+            raise self._failure.result()
+        exits, self._exits_told = self.cluster.exits[self._exits_told :], len(self.cluster.exits)
+        if exits:
+            said = [
+                f"{facts['node']} ended by itself with code {facts['code']} (if it may, give its role restart=True)"
+                + self._last_lines(facts["node"])
+                for facts in exits
+            ]
+            raise Crashed("\n".join(said))
+
+    async def finish(self) -> None:
+        """Raise what the test must not end without hearing."""
+        await self.cluster.still_harmed()  # news of an exit arrives before this answer
+        await self.check()
+        for said in self.unused.values():
+            raise NoEffect(said)
+
+    async def starting(self) -> list[str]:
+        """Return the nodes that are being started again. Raises as `check` does."""
+        await self.check()
+        restarted = await self.cluster.starting() if isinstance(self.cluster, Described) else []
+        return [*self.reviving.values(), *restarted]
+
+    @property
+    def start_s(self) -> float:
+        """Return how long a node may take to start."""
+        return (isinstance(self.cluster, Described) and self.cluster.options.start_s) or START_TIMEOUT_S
+
+    async def settle(self) -> None:
+        deadline_s = time.monotonic() + self.start_s
+        while nodes := await self.starting():
+            if time.monotonic() > deadline_s:
+                raise Crashed(
+                    f"{nodes[0]} is not ready again after {self.start_s:g} s (start_s){self._last_lines(nodes[0])}"
+                )
+            await asyncio.sleep(POLL_S)
+
+    async def output(self, node: str) -> str:
+        if (self.directory / node / LOGS[0]).exists():
+            return _logs(self.directory / node)
+        with TemporaryDirectory(dir=self.directory) as saved:
+            await self.cluster.save_logs(Path(saved))
+            return _logs(Path(saved) / node)
+
+    def tell(self, text: str) -> None:
+        self._events.append((time.monotonic(), self._secrets.hide(text)))
+
+    def story(self) -> list[str]:
+        ended = [
+            (facts["time_ns"] / 1e9, f"{facts['node']} ended by itself with code {facts['code']}")
+            for facts in (*self.cluster.exits, *getattr(self.cluster, "restarts", ()))
+        ]
+        return [f"{at_s - self.began_s:7.2f} s  {text}" for at_s, text in sorted(self._events + ended)]
+
+    def explain(self, error: BaseException) -> None:
+        """Add the faults so far and the nodes' last lines to an error, in place of an earlier such note."""
+        said = [f"{_HEADING} (seed {self._seed}):", *self.story()[-STORY_LINES:]]
+        if not isinstance(error, (NoEffect, Crashed)):
+            said += [node + lines for node in self.cluster.nodes if (lines := self._last_lines(node))]
+        others = [note for note in getattr(error, "__notes__", ()) if not note.startswith(_HEADING)]
+        vars(error)["__notes__"] = [*others, "\n".join(said)]
+
+    def _last_lines(self, node: str) -> str:
+        return self._secrets.hide(last_lines(*(self.directory / node / log for log in LOGS), count=3))
+
+
+def _logs(directory: Path) -> str:
+    return "".join(
+        (directory / log).read_text(errors="replace") for log in LOGS if (directory / log).exists()
+    )

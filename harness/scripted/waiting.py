@@ -1,0 +1,111 @@
+"""Checks that are repeated: until they are true, or as long as they must stay true."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from crosswind.clusters.user.client import describe
+from crosswind.harness.errors import PlanError
+from crosswind.harness.scripted.errors import Crashed, NoEffect, NotInTime, seconds
+from crosswind.harness.scripted.session import Session
+
+Check = Callable[[], Any]
+SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.05
+
+
+class Waiting:
+    """One repeated check. The time in which a node starts again does not count, up to the system's start_s.
+
+    stays: whether the check must be true all the time, or only once
+    """
+
+    def __init__(self, check: Check, limit_s: float, session: Session | None, *, stays: bool) -> None:
+        if not callable(check):
+            raise PlanError(f"the check is {check!r:.40}; expected a function, such as `lambda: …`")
+        self._check, self._limit_s, self._session, self._stays = check, limit_s, session, stays
+        self._began_s = self._asked_s = self._looked_s = time.monotonic()
+        self._excused_s = 0.0
+
+    def run(self) -> Any:
+        """Return the check's last answer; for an async check, a coroutine that does."""
+        __tracebackhide__ = True
+        while not inspect.isawaitable(answer := self._ask()):
+            if self._is_over(answer):
+                return answer
+            time.sleep(self._pause_s())
+        if self._session:
+            self._session.unused[self] = "an async check never ran; write `await` before eventually or stays"
+        return self._run_async(answer)
+
+    async def _run_async(self, answer: Any) -> Any:
+        __tracebackhide__ = True
+        if self._session:
+            del self._session.unused[self]
+        while True:
+            if inspect.isawaitable(answer):
+                answer = await self._awaited(answer)
+            if self._is_over(answer):
+                return answer
+            await asyncio.sleep(self._pause_s())
+            answer = self._ask()
+
+    def _ask(self) -> Any:
+        __tracebackhide__ = True
+        self._asked_s = time.monotonic()
+        try:
+            return self._check()
+        except Exception as error:
+            return error
+
+    async def _awaited(self, answer: Awaitable[Any]) -> Any:
+        try:
+            return await asyncio.wait_for(answer, max(self._limit_s, 10.0))
+        except Exception as error:
+            return error
+
+    def _pause_s(self) -> float:
+        return min(LONGEST_PAUSE_S, max(SHORTEST_PAUSE_S, (time.monotonic() - self._began_s) / 10))
+
+    def _is_over(self, answer: Any) -> bool:
+        """Return whether the wait has succeeded; raise if it has failed."""
+        __tracebackhide__ = True
+        error = answer if isinstance(answer, Exception) else None
+        # Not TypeError or AttributeError: `int(None)` is what a check meets before the value is there.
+        if error and (
+            self._stays or isinstance(error, (NameError, ImportError, PlanError, Crashed, NoEffect))
+        ):
+            raise error
+        passed_s, holds = self._passed_s(), error is None and bool(answer)
+        if holds:
+            return not self._stays or passed_s >= self._limit_s
+        if not self._stays and passed_s < self._limit_s:
+            return False
+        said = f"raises {describe(error)}" if error else f"returns {answer!r:.200}"
+        failure = (
+            AssertionError(
+                f"not true for {self._limit_s:g} s: after {max(0, passed_s):.2f} s the check {said}"
+            )
+            if self._stays
+            else NotInTime(f"not within {self._limit_s:g} s: the check still {said}")
+        )
+        if self._session:
+            self._session.explain(failure)
+        raise failure from error
+
+    def _passed_s(self) -> float:
+        """Return the time that counted when the check was last called."""
+        __tracebackhide__ = True
+        if (session := self._session) and session.loop.do(session.starting()):
+            self._excused_s = min(session.start_s, self._excused_s + time.monotonic() - self._looked_s)
+        self._looked_s = time.monotonic()
+        return self._asked_s - self._began_s - self._excused_s
+
+
+def eventually(check: Check, within_s: float = 10.0) -> Any:
+    """Repeat a check until it returns something true, and return that. App.eventually also watches the nodes."""
+    __tracebackhide__ = True
+    return Waiting(check, seconds("within_s", within_s), None, stays=False).run()
