@@ -1,0 +1,86 @@
+"""Measures how soon five hosts are ready, and what their links cost: `python -m benchmarks.hosts`.
+
+It needs redis-server and redis-benchmark. All ways to one server are measured in shuffled turns, so that they see
+the same load of this machine. The exit code is 1 if a target is missed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from random import Random
+from statistics import median
+
+from crosswind.clusters.machine.scratch import temporary
+from crosswind.clusters.user.hosts import HostsCluster
+from crosswind.harness import inside
+from crosswind.system.program import Program
+
+STARTS, TURNS, REQUESTS, CONNECTIONS = 5, 21, 20_000, 32
+READY_WITHIN_S, LEAST_SHARE = 1.0, 0.9
+DIRECT = "direct, on loopback"
+
+
+class Servers:
+    roles = {"redis": Program("redis-server --protected-mode no --save ''", port=6379, count=5)}
+
+
+@asynccontextmanager
+async def started(*, delayed: bool) -> AsyncIterator[HostsCluster]:
+    with temporary() as scratch:
+        cluster = HostsCluster(Servers, 1, (), data_dir=Path(scratch), links=delayed)
+        await cluster.start()
+        try:
+            yield cluster
+        finally:
+            await cluster.stop()
+
+
+async def start_s() -> float:
+    """Return the time until five servers accept connections, with the network and all helping processes."""
+    began_s = time.perf_counter()
+    async with started(delayed=True):
+        return time.perf_counter() - began_s
+
+
+async def gets_a_second(beside: int | None, server: str) -> float:
+    """Run redis-benchmark on the host of a process; None: on that of the clients."""
+    enter = ["nsenter", f"--target={beside}", "--net"] if beside else []
+    command = f"redis-benchmark -h {server} -t get -n {REQUESTS} -c {CONNECTIONS} --csv".split()
+    process = await asyncio.create_subprocess_exec(*enter, *command, stdout=asyncio.subprocess.PIPE)
+    said, _ = await process.communicate()
+    return float(said.splitlines()[-1].split(b",")[1].strip(b'"'))
+
+
+async def rates() -> dict[str, list[float]]:
+    async with started(delayed=False) as cluster:
+        ways = {
+            DIRECT: (cluster.node("redis-1").pid, "127.0.0.1"),
+            "client to node": (None, "redis-1"),
+            "node to node": (cluster.node("redis-2").pid, "redis-1"),
+        }
+        found: dict[str, list[float]] = {way: [] for way in ways}
+        for turn in range(TURNS):
+            for way in Random(turn).sample(list(ways), len(ways)):
+                found[way].append(await gets_a_second(*ways[way]))
+        return found
+
+
+def main() -> int:
+    times_s = [inside.call(lambda: asyncio.run(start_s())) for _ in range(STARTS)]
+    print(
+        f"five hosts ready     {median(times_s):.2f} s ({min(times_s):.2f} to {max(times_s):.2f}; target {READY_WITHIN_S:g})"
+    )
+    found = inside.call(lambda: asyncio.run(rates()))
+    shares = {way: median(a / b for a, b in zip(of, found[DIRECT], strict=True)) for way, of in found.items()}
+    for way, share in shares.items():
+        print(f"{way:<20} {median(found[way]):,.0f} GET/s, {share:.2f} of direct (target {LEAST_SHARE:g})")
+    return int(median(times_s) > READY_WITHIN_S or min(shares.values()) < LEAST_SHARE)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
