@@ -73,7 +73,7 @@ async def rates() -> dict[str, list[float]]:
 def main() -> int:
     times_s = [inside.call(lambda: asyncio.run(start_s())) for _ in range(STARTS)]
     print(
-        f"five hosts ready     {median(times_s):.2f} s ({min(times_s):.2f} to {max(times_s):.2f}; target {READY_WITHIN_S:g})"
+        f"five hosts ready     {median(times_s):.2f} s (at most {max(times_s):.2f}; target {READY_WITHIN_S:g})"
     )
     found = inside.call(lambda: asyncio.run(rates()))
     shares = {way: median(a / b for a, b in zip(of, found[DIRECT], strict=True)) for way, of in found.items()}

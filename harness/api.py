@@ -12,7 +12,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.plan import Plan, subject
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.text import failure
-from crosswind.system.loading import word_of
+from crosswind.system.loading import Reference, word_of
 
 
 def run(
@@ -45,7 +45,7 @@ def run(
         plan = Plan(word_of(workload), _words(nemesis), seed, system=word, checks=_words(checks), **options)
     except PlanError as error:
         raise error.with_traceback(None) from None
-    if plan.network == network.HOSTS and plan.references:
+    if plan.network == network.HOSTS and any(map(_is_the_tests, plan.references)):
         network.move_test()
     result = run_plan(plan, Path.cwd() / RUNS)
     if shrink and result.validity is Validity.NO:
@@ -55,6 +55,11 @@ def run(
     if result.validity is not Validity.YES:
         raise AssertionError(failure(result.directory))
     return result
+
+
+def _is_the_tests(word: Reference) -> bool:
+    """Return whether an object may share state with the test, so that both need one process."""
+    return not (word.loadable and word.thing.__module__.startswith("crosswind."))
 
 
 def _words(given: Any) -> tuple[str, ...]:

@@ -8,8 +8,10 @@ from typing import Any
 
 from crosswind.clusters.netns.hosts import probe
 from crosswind.clusters.netns.hosts.inside import is_inside
+from crosswind.clusters.user.layout import parts_of
 from crosswind.harness.defaults import MOVE_TEST, SESSION
 from crosswind.harness.errors import PlanError, known
+from crosswind.system.servers import External
 
 HOSTS, PROXIES, AUTO = NETWORKS = ("hosts", "proxies", "auto")
 USE_SHELL = "put `crosswind shell --` before the command"
@@ -44,6 +46,19 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
     return said
 
 
+def refusal(system: Any) -> str:
+    """Return why a system cannot have hosts here, and the remedy; "" if it can."""
+    for role in external_roles(system):
+        return (
+            f'role {role} is External, and hosts cannot reach the machine\'s network; use network = "proxies"'
+        )
+    return probe.refusal()
+
+
+def external_roles(system: Any) -> list[str]:
+    return [role for role, part in parts_of(system).items() if isinstance(part, External)]
+
+
 def is_local(system: Any) -> bool:
     """Return whether Crosswind starts the system's nodes as processes."""
     return hasattr(system, "start") or not (hasattr(system, "compose") or hasattr(system, "nodes"))
@@ -76,7 +91,7 @@ def for_script(system: Any, given: str | None = None) -> str | None:
     network = wanted(system, given or (of_session() if is_local(system) else None))
     if network != HOSTS:
         return network and PROXIES
-    if why := probe.refusal():
+    if why := refusal(system):
         raise PlanError(f"--network=hosts: {why}")
     move_test()
     if not has_own_host():

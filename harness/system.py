@@ -18,7 +18,6 @@ from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.clock import HostClock
-from crosswind.clusters.netns.hosts import probe
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.compose import ComposeCluster
 from crosswind.clusters.user.hosts import HostsCluster
@@ -36,8 +35,10 @@ from crosswind.harness.network import (
     PROXIES,
     USE_SHELL,
     can_move_test,
+    external_roles,
     has_own_host,
     is_local,
+    refusal,
     wanted,
 )
 from crosswind.harness.plan import Plan
@@ -64,6 +65,7 @@ USUAL_FAILOVER_S = 0.6
 REHEARSAL_DEADLINE_S = 15.0
 # Faults that need several nodes only where a checker demands that the others go on.
 ALSO_ALONE = ("stop", "disk", "bit-rot", "clock")
+OF_PROCESSES = frozenset({"kill", "pause", "clock", "power", "disk", "disk-files"})
 # {a target: the same for nodes without leaders}
 UNLED = {"leader": "one", "follower": "one", "isolate-leader": "isolate-random", "jump-leader": "jump-one"}
 
@@ -167,7 +169,7 @@ class Subject(System[Described]):
         network = wanted(self.system, plan.network, with_own_code=with_own_code)
         if network not in (HOSTS, AUTO):
             return network
-        why = probe.refusal() or _immovable(plan)
+        why = refusal(self.system) or _immovable(plan)
         if why and network == HOSTS:
             raise PlanError(f"--network=hosts --system={self.word}: {why}")
         return PROXIES if why else HOSTS
@@ -184,6 +186,7 @@ class Subject(System[Described]):
                 raise PlanError(
                     f"--nemesis={name} --system={self.word}: not supported{how}; supported: {', '.join(able)}"
                 )
+        self._check_aims(plan)
         for flag, only in (("cluster", "local"), ("mutant", None), ("attach", False)):
             if (value := getattr(plan, flag)) != only:
                 raise PlanError(
@@ -194,6 +197,15 @@ class Subject(System[Described]):
     def check_machine(self, plan: Plan) -> None:
         with self._refusing():
             host.check_limits()
+
+    def _check_aims(self, plan: Plan) -> None:
+        """Refuse faults of processes, disks and clocks that could fall on a server which we have not started."""
+        for role, word in itertools.product(external_roles(self.system), plan.fault_words):
+            name, _, aim = word.partition(":")
+            if name in NEMESES and NEMESES[name].needs & OF_PROCESSES and aim in ("", role):
+                raise PlanError(
+                    f"--nemesis={word}: role {role} is External; aim at another, as in {name}:ROLE"
+                )
 
     def _check_workload(self, plan: Plan) -> None:
         word = plan.workload

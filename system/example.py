@@ -16,6 +16,10 @@ from pathlib import Path
 
 
 class Store:
+    # Each node is a host of its own where this machine allows it (`crosswind doctor`), and else behind proxies.
+    # With "hosts", a node may bind 0.0.0.0, dial others by node.name, use any port and run as a daemon.
+    network = "auto"
+
     # Names for the ports of a node, and their numbers. Every node gets an IP address of its own.
     ports = {"store": 7000}
 
@@ -24,7 +28,7 @@ class Store:
     # def leads(self, node): return <whether this node leads, asked at node.address["store"]>
 
     def start(self, node, nodes):
-        """Return the command that starts a node. It must stay in the foreground.
+        """Return the command that starts a node. Behind proxies, it must stay in the foreground.
 
         node.listen[port] is the address that the node binds, node.address[port] the one that other nodes
         dial (and that the node advertises). It is started in node.directory, which keeps its files when it

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
-from functools import cached_property, partial
+from functools import partial
+from typing import Any
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.netns.hosts.boot import Host
@@ -22,18 +23,21 @@ class HostsCluster(HasNetwork, SystemCluster):
     """A cluster for a process that is on the clients' host. With links=False, nodes have no delay between them."""
 
     capabilities = Supervised.capabilities | BETWEEN_NODES | WITH_CLIENTS
-    has_client_links = True
     bind_hint = ""
-    _watching: asyncio.Task[None] | None = None
 
-    @cached_property
-    def _switch(self) -> Switch:
-        return Switch()
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str], **how: Any) -> None:
+        super().__init__(system, seed, nodes, **how | {"clients": True})
+        self._switch = Switch()
+        self._watching: asyncio.Task[None] | None = None
 
     async def _connect(self) -> Facts:
         delay_ms = DELAY_S * 1e3 if self._has_links else 0.0
-        self._network = await Network.start(self._seed, delay_ms=delay_ms, ended=self._fail)
-        self._switch.open(self.nodes)
+        shaper = asyncio.create_task(Network.start(self._seed, delay_ms=delay_ms, ended=self._fail))
+        try:
+            await asyncio.sleep(0)  # its process starts while we make the network
+            self._switch.open(self.nodes)
+        finally:
+            self._network = await shaper
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
         said = getattr(self._system, "harmless", ())
@@ -67,6 +71,9 @@ class HostsCluster(HasNetwork, SystemCluster):
             hidden=[str(self._data_dir / other) for other in self.nodes if other != name],
         )
         return {"argv": command, "host": asdict(host)}
+
+    def _dialled(self) -> Mapping[str, Node]:
+        return self._direct
 
     async def _look(self, name: str) -> bool | None:
         return await self._shaper.poll(name, partial(super()._look, name))

@@ -53,12 +53,15 @@ def run(options: argparse.Namespace) -> int:  # noqa: RET503
 async def _beside_nodes(word: str, nodes: int, program: Sequence[str]) -> int:
     """Start a system, run the program to its end, and return its exit code."""
     from crosswind.clusters.user.hosts import HostsCluster
+    from crosswind.harness.network import refusal
     from crosswind.harness.plan import subject
     from crosswind.harness.system import Subject, check_installed
 
     of = subject(word)
     if not isinstance(of, Subject) or not of.has_networks:
         raise ClusterError("only a system with `start` or `roles` can run on hosts")
+    if why := refusal(of.system):
+        raise ClusterError(why)
     check_installed(of.system)
     with temporary() as scratch:
         cluster = HostsCluster(of.system, 0, tuple(of.layout(nodes).roles), data_dir=Path(scratch))

@@ -51,6 +51,11 @@ class Daemons:
         return crosswind.Start([sys.executable, "-IS", "-c", DAEMON], root=node.name == "node-1")
 
 
+class Outside:
+    roles = {"db": crosswind.External("localhost:1"), "api": crosswind.Program("true", port=80, count=2)}
+    Client = Quorum.Client
+
+
 def on(host, expression):
     with socket.create_connection((host, 80), timeout=30) as connection:
         connection.send(expression.encode())
@@ -106,11 +111,15 @@ def test_what_cannot_work_is_refused_in_one_line(monkeypatch):
     assert plan(locked, network="auto").network == "proxies"
     for system, given, said in [
         (locked, "hosts", "cannot be copied .* `crosswind shell --`"),
+        (Outside, "hosts", "role db is External"),
         (Quorum, "host", "did you mean hosts"),
         ("orchestrator", "hosts", "only a system with `start` or `roles`"),
     ]:
         with pytest.raises(PlanError, match=said):
             plan(system, network=given)
+    assert Plan("set", ("kill:api",), 1, system=word_of(Outside), network="auto").network == "proxies"
+    with pytest.raises(PlanError, match="as in kill:ROLE"):
+        Plan("set", ("kill",), 1, system=word_of(Outside))
 
 
 @pytest.mark.slow
