@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import re
 import shutil
 import socket
@@ -13,6 +15,7 @@ from urllib.parse import urlsplit
 from crosswind.system.interface import Node, Start
 
 _ANSWER_S = 2.0
+_IPC_RMID = 0
 
 
 class Redis:
@@ -77,7 +80,10 @@ class Postgres:
         login = f"user\0{self.user}\0database\0postgres\0\0".encode()
         with socket.create_connection((node.host, node.port), _ANSWER_S) as server:
             server.sendall(struct.pack("!IHH", 8 + len(login), 3, 0) + login + b"X\0\0\0\4")
-            return server.recv(4096).startswith(b"R")
+            admits = server.recv(4096).startswith(b"R")
+        if admits:
+            _free_at_exit(node.directory / "data" / "postmaster.pid")
+        return admits
 
 
 class External:
@@ -97,6 +103,15 @@ class External:
         ):  # the message leaves out the address, which may hold a password
             raise ValueError('External needs a host and a port, such as External("localhost:5432")')
         self.host, self.ports = host, {"main": number}
+
+
+def _free_at_exit(pid_file: Path) -> None:
+    """Have the kernel free the server's System V segment with its last process. A killed server would leave it."""
+    with contextlib.suppress(OSError, IndexError, ValueError):
+        key, segment = map(int, pid_file.read_text().splitlines()[6].split())
+        libc = ctypes.CDLL(None)
+        if libc.shmget(ctypes.c_int(key), ctypes.c_size_t(0), 0) == segment:
+            libc.shmctl(segment, _IPC_RMID, None)
 
 
 def _initdb() -> Path:

@@ -93,6 +93,7 @@ class Doors(Network):
             self._owners, harmless, {at: node for node in external for at in real[node].values()}
         )
         self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if len(real) > 1 else None
+        self._refusing: set[Address] = set()  # servers that have refused a peer's address
         self._stall_limit_s = stall_limit_s
         self._round_trip_timeout_s = 3.0
         self._loop = asyncio.get_running_loop()
@@ -165,11 +166,12 @@ class Doors(Network):
             back,
             lambda ended: route.connections.pop(ended, None),
             stall_limit_s=self._stall_limit_s,
-            source_host=host,
+            source_host=None if real in self._refusing else host,
+            on_refused=lambda: self._refusing.add(real),
         )
         route.connections[connection] = None
         if self._taps and source != node:
-            connection.tap(Tap(self._taps, (source, node), connection.reset))
+            connection.tap = Tap(self._taps, (source, node), connection.reset)
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
         """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""

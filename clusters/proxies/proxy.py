@@ -11,6 +11,7 @@ from functools import partial
 from crosswind.clusters.machine.addresses import Address
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.proxies.links import CutKind, End, Flow, Link
+from crosswind.clusters.proxies.refusals import Opening
 from crosswind.clusters.proxies.taps import Side, Tap
 
 # Linux: the least time before lost data is sent again, and before a lost SYN is. Both double every time.
@@ -45,10 +46,12 @@ class Connection:
         *,
         stall_limit_s: float = KEEPALIVE_LIMIT_S,
         source_host: str | None = None,
+        on_refused: Callable[[], None] = lambda: None,
         counted: bool = True,
     ) -> None:
         """stall_limit_s: a connection that nothing has passed for longer is reset.
-        source_host: the address from which the destination sees it come. counted: as of Flow."""
+        source_host: the address from which the destination sees it come. counted: as of Flow.
+        on_refused: called if the destination refuses that address."""
         self.counted = counted
         self._source_host = source_host
         self._stall_limit_s = stall_limit_s
@@ -63,12 +66,12 @@ class Connection:
         self._closed = False
         self._timers: list[asyncio.TimerHandle] = []
         self._dialling: asyncio.Task[None] | None = None
-        self._forward = Flow(
-            there, client, client=True, on_end=lambda end: self._ended(self._forward, end), counted=counted
-        )
+        self._forward = self._flow(there, client, "request")
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
-        self._tap: Tap | None = None
+        self.tap: Tap | None = None  # decides what passes
+        self._opening = Opening(source_host) if source_host else None
+        self._on_refused = on_refused
         self._passed_on: list[Flow] = []
         if self._silenced():
             self._forward.kept_out = True
@@ -77,10 +80,31 @@ class Connection:
         else:
             self._dial()
 
-    def tap(self, tap: Tap) -> None:
-        """Let a tap decide what passes. Call it before the loop runs again."""
-        self._tap = tap
-        self._forward.on_data = partial(_sift, tap, "request", self._forward)
+    def _flow(self, link: Link, source: socket.socket, side: Side) -> Flow:
+        flow: Flow = Flow(
+            link,
+            source,
+            client=side == "request",
+            on_end=lambda end: self._ended(flow, end),
+            counted=self.counted,
+        )
+        flow.on_data = partial(self._sift, side, flow)
+        return flow
+
+    def _sift(self, side: Side, flow: Flow, data: bytes) -> None:
+        if self._opening and side == "reply" and self._opening.is_refused(data):
+            self._redial(bytes(self._opening.sent))
+            return
+        passed, fate = self.tap.sift(side, data) if self.tap else (data, None)
+        if fate:
+            self._opening = None
+        elif self._opening and side == "request":
+            self._opening.note(passed)
+        flow.take(passed)
+        if fate == "reset":
+            flow.end(End.RESET)
+        elif fate == "hang":
+            flow.fall_silent()
 
     # Opening.
 
@@ -91,6 +115,20 @@ class Connection:
     def _dial(self) -> None:
         self._forward.kept_out = False
         self._dialling = self._loop.create_task(self._connect())
+
+    def _redial(self, sent: bytes) -> None:
+        """Dial again from 127.0.0.1, unseen by the caller."""
+        assert self._backward and self._server
+        self._on_refused()
+        self._forget_timers()
+        for part in (self._forward, self._backward, self._server):
+            part.close()
+        self._source_host = self._opening = self._backward = self._server = None
+        self._passed_on.clear()
+        self._forward = self._flow(self._there, self._client, "request")
+        self._forward.hold = self._there.cut
+        self._forward.take(sent)
+        self._dial()
 
     async def _connect(self) -> None:
         server = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
@@ -109,16 +147,7 @@ class Connection:
             raise
         self._dialling = None
         self._server = server
-        backward = Flow(
-            self._back,
-            server,
-            client=False,
-            on_end=lambda end: self._ended(backward, end),
-            counted=self._forward.counted,
-        )
-        self._backward = backward
-        if self._tap:
-            backward.on_data = partial(_sift, self._tap, "reply", backward)
+        backward = self._backward = self._flow(self._back, server, "reply")
         self._forward.connect(server, backward, self._opened_s + self._round_trip_s + self._there.delay_s)
         backward.connect(
             self._client, self._forward, self._opened_s + self._round_trip_s + self._back.delay_s
@@ -271,15 +300,6 @@ class Proxy:
         self._listener.close()
         for connection in list(self.connections):
             connection.reset()
-
-
-def _sift(tap: Tap, side: Side, flow: Flow, data: bytes) -> None:
-    passed, fate = tap.sift(side, data)
-    flow.take(passed)
-    if fate == "reset":
-        flow.end(End.RESET)
-    elif fate == "hang":
-        flow.fall_silent()
 
 
 def prepare(end: socket.socket) -> None:

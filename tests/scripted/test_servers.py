@@ -1,6 +1,8 @@
 """The ready-made roles, with the real servers and their usual drivers."""
 
 import socket
+from dataclasses import replace
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -72,3 +74,43 @@ def test_a_commit_whose_reply_is_lost_has_happened():
                 pass
             with psycopg.connect(url) as sql:
                 assert sql.execute("SELECT cents FROM charges").fetchall() == [(7,)]
+        segment = (app.directory / "db/data/postmaster.pid").read_text().splitlines()[6].split()[1]
+    assert segment not in [line.split()[1] for line in Path("/proc/sysvipc/shm").read_text().splitlines()]
+
+
+def test_a_replica_never_sees_that_redis_trusts_only_localhost():
+    class Pair(crosswind.Redis):
+        count = 2
+
+        def start(self, node, nodes):
+            return super().start(node, nodes) + ["--replicaof", nodes[0].host, 6379] * (node != nodes[0])
+
+    with start("redis", db=Pair("--protected-mode", "yes", "--repl-diskless-sync-delay", 0)) as app:
+        redis.Redis(app.address("db-1").host).set("a", 1)
+        app.eventually(lambda: redis.Redis(app.address("db-2").host).get("a"), within_s=30)
+        assert "DENIED" not in app.output("db-2")
+
+
+def test_a_peer_never_sees_that_postgres_trusts_only_localhost():
+    class Pair(crosswind.Postgres):
+        count = 2
+
+        def start(self, node, nodes):
+            how = replace(super().start(node, nodes), files={"hba.conf": "host all all 127.0.0.1/32 trust"})
+            psql = [
+                how.command[0].with_name("psql"),
+                "-h",
+                nodes[0].host,
+                "-Upostgres",
+                "-tc",
+                "SELECT 6 * 7",
+            ]
+            once = 'until [ -e go ]; do sleep 0.1; done; "$@"; sleep 600'
+            return how if node == nodes[0] else ["sh", "-c", once, "-", *psql]
+
+        def ready(self, node):
+            return node.name == "db-2" or super().ready(node)
+
+    with start("postgresql", db=Pair()) as app:
+        (app.directory / "db-2" / "go").touch()
+        assert app.eventually(lambda: app.output("db-2"), within_s=30).strip() == "42"

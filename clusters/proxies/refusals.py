@@ -1,0 +1,39 @@
+"""Notices when a server refuses a peer for its address, as servers do that trust only 127.0.0.1 by default."""
+
+from __future__ import annotations
+
+# The most bytes that are kept for a second attempt.
+KEPT_BYTES = 256 * 1024
+# PostgreSQL declines encryption; the caller then begins anew, in plain text.
+_PLAIN_TEXT = b"N"
+_MYSQL_HOST_NOT_PRIVILEGED = b"\xff" + (1130).to_bytes(2, "little")
+
+
+class Opening:
+    """A connection from `host`, up to the server's first answer. sent: what a second attempt must send again"""
+
+    def __init__(self, host: str) -> None:
+        self._host = host.encode()
+        self._lasts = True
+        self.sent = bytearray()
+
+    def note(self, request: bytes) -> None:
+        self._lasts &= len(self.sent) < KEPT_BYTES
+        if self._lasts:
+            self.sent += request
+
+    def is_refused(self, answer: bytes) -> bool:
+        if (
+            self._lasts
+            and (
+                answer.startswith(b"-DENIED ")  # Redis in protected mode
+                or (
+                    answer.startswith(b"E") and b"\0C28000\0" in answer and self._host in answer
+                )  # pg_hba.conf
+                or answer[4:7] == _MYSQL_HOST_NOT_PRIVILEGED
+            )
+        ):
+            return True
+        self._lasts &= answer == _PLAIN_TEXT
+        self.sent.clear()
+        return False
