@@ -105,10 +105,6 @@ class Described(ABC):
         """Return a node with the addresses that clients dial."""
         return self._dialled()[name]
 
-    async def starting(self) -> list[str]:
-        """Return the nodes that are being started again, and are not ready yet."""
-        return []
-
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
         return await self._calls.call(function, *arguments)
 

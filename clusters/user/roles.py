@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -24,6 +25,8 @@ from crosswind.system.servers import External
 
 # The pause before a node that has ended is started again, if its role asks for that.
 RESTART_S = 0.2
+# How long the news of an exit may take.
+NEWS_S = 5.0
 
 
 class Roles(Described, Supervised):
@@ -70,7 +73,17 @@ class Roles(Described, Supervised):
                 f"{name} runs already, so only its connections can be harmed; aim at another role"
             )
 
+    async def hear_exits(self) -> None:
+        """Wait for the news of commands that are ending. They lose their command line before their sockets close."""
+        deadline_s = time.monotonic() + NEWS_S
+        for name in self.starts.keys() - self._down:
+            while time.monotonic() < deadline_s:
+                if _has_command_line(self._direct[name].pid) or not await self._runs(name):
+                    break
+                await asyncio.sleep(0.01)
+
     async def starting(self) -> list[str]:
+        """Return the nodes that have ended by themselves, and are not ready again yet."""
         for name in self._unready - self._down:
             if (
                 self._restarting[name].done()
@@ -215,3 +228,10 @@ class Roles(Described, Supervised):
 
     def _log(self, name: str) -> str:
         return last_lines(self._data_dir / name / "stdout.log", self._data_dir / name / "stderr.log")
+
+
+def _has_command_line(pid: int | None) -> bool:
+    try:
+        return bool(Path(f"/proc/{pid}/cmdline").read_bytes())
+    except OSError:
+        return False

@@ -52,7 +52,7 @@ class Block(ABC):
             return
         self._session.loop.do(self._session.check())
         if unproven:
-            raise NoEffect(f"{self._name} had no effect: {unproven}")
+            raise NoEffect(f"{self._name} had no effect: {self._session.secrets.hide(unproven)}")
 
     async def __aenter__(self) -> Self:
         entering = asyncio.ensure_future(asyncio.to_thread(self.__enter__))

@@ -13,6 +13,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.user.base import POLL_S, START_TIMEOUT_S, Described
+from crosswind.clusters.user.roles import Roles
 from crosswind.clusters.user.running import RunningCluster
 from crosswind.clusters.user.starting import LOGS
 from crosswind.harness.injector import Injector
@@ -22,6 +23,7 @@ from crosswind.harness.scripted.errors import Crashed, NoEffect
 from crosswind.harness.scripted.loop import Loop
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Nemesis, Step
+from crosswind.nemesis.targets import ends_of
 from crosswind.reports.secrets import Secrets
 
 STORY_LINES = 20
@@ -37,7 +39,7 @@ class Session:
 
     def __init__(self, system: Any, seed: int) -> None:
         self._scratch = temporary()
-        self._secrets, self._seed = Secrets(system), seed
+        self.secrets, self._seed = Secrets(system), seed
         self.directory, self.began_s = Path(self._scratch.name), time.monotonic()
         self.cluster: Any = None
         self.own_faults: dict[str, Nemesis] = {}
@@ -73,12 +75,11 @@ class Session:
         """Inject or heal a fault as a run does. Raises ClusterError if that fails."""
         errors = len(self._injector.errors)
         evidence = await self._injector.act(step)
-        self.tell(
-            f"{step.word} begins" if step.action == "inject" else f"{step.word} ends: {evidence.summary}"
-        )
+        name = " ".join([step.word, *ends_of(step.links)])
+        self.tell(f"{name} begins" if step.action == "inject" else f"{name} ends: {evidence.summary}")
         if len(self._injector.errors) > errors:
             self._exits_told = len(self.cluster.exits)
-            raise ClusterError(self._secrets.hide(f"{step.word}: {evidence.summary}"))
+            raise ClusterError(self.secrets.hide(f"{step.word}: {evidence.summary}"))
         return evidence
 
     async def recover(self) -> None:
@@ -101,15 +102,22 @@ class Session:
 
     async def finish(self) -> None:
         """Raise what the test must not end without hearing."""
-        await self.cluster.still_harmed()  # news of an exit arrives before this answer
+        await self._hear_exits()
         await self.check()
         for said in self.unused.values():
             raise NoEffect(said)
 
+    async def _hear_exits(self) -> None:
+        if isinstance(self.cluster, Roles):
+            await self.cluster.hear_exits()
+
     async def starting(self) -> list[str]:
         """Return the nodes that are being started again. Raises as `check` does."""
         await self.check()
-        restarted = await self.cluster.starting() if isinstance(self.cluster, Described) else []
+        # During a fault, a role may end again and again.
+        restarted = (
+            await self.cluster.starting() if isinstance(self.cluster, Roles) and not self.active else []
+        )
         return [*self.reviving.values(), *restarted]
 
     @property
@@ -118,6 +126,7 @@ class Session:
         return (isinstance(self.cluster, Described) and self.cluster.options.start_s) or START_TIMEOUT_S
 
     async def settle(self) -> None:
+        await self._hear_exits()
         deadline_s = time.monotonic() + self.start_s
         while nodes := await self.starting():
             if time.monotonic() > deadline_s:
@@ -134,7 +143,7 @@ class Session:
             return _logs(Path(saved) / node)
 
     def tell(self, text: str) -> None:
-        self._events.append((time.monotonic(), self._secrets.hide(text)))
+        self._events.append((time.monotonic(), self.secrets.hide(text)))
 
     def story(self) -> list[str]:
         ended = [
@@ -152,7 +161,7 @@ class Session:
         vars(error)["__notes__"] = [*others, "\n".join(said)]
 
     def _last_lines(self, node: str) -> str:
-        return self._secrets.hide(last_lines(*(self.directory / node / log for log in LOGS), count=3))
+        return self.secrets.hide(last_lines(*(self.directory / node / log for log in LOGS), count=3))
 
 
 def _logs(directory: Path) -> str:
