@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from crosswind.harness.recording import Recording
     from crosswind.clusters.disks.disk import Disk
     from crosswind.harness.api import run
+    from crosswind.harness.explore import explore, new_key
     from crosswind.system.interface import Fail, Fault, Node, Start
     from crosswind.system.program import Program
 
@@ -42,12 +43,15 @@ __all__ = [
     "Redis",
     "Start",
     "eventually",
+    "explore",
+    "new_key",
     "run",
     "start",
 ]
 _HOMES = {
     **dict.fromkeys(("App", "Crashed", "NoEffect", "NotInTime"), "crosswind.harness.scripted"),
     **dict.fromkeys(("eventually", "start"), "crosswind.harness.scripted"),
+    **dict.fromkeys(("explore", "new_key"), "crosswind.harness.explore"),
     **dict.fromkeys(("External", "Postgres", "Redis"), "crosswind.system.servers"),
     "Disk": "crosswind.clusters.disks.disk",
     "Program": "crosswind.system.program",

@@ -1,0 +1,122 @@
+"""`crosswind.explore`: checks its arguments, explores, and reports."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import math
+import os
+import shlex
+import sys
+import time
+import warnings
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.defaults import SESSION, seed_of_test
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.explorer import Explorer
+from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.progress import Progress
+from crosswind.harness.explore.runner import Runner
+from crosswind.harness.explore.scenario import Scenario
+from crosswind.harness.explore.spelling import spell
+from crosswind.harness.network import HOSTS, wanted
+from crosswind.harness.scripted import App
+from crosswind.harness.scripted.clusters import system_of
+from crosswind.reports.exploration.page import EXPLORATIONS, write_report
+from crosswind.reports.exploration.result import TRIAL_VARIABLE, Exploration
+from crosswind.reports.exploration.text import summary
+from crosswind.reports.secrets import Secrets
+
+
+class ExplorationFailed(AssertionError):
+    """An exploration did not pass. `result` has its trials."""
+
+    result: Exploration
+
+
+class IncompleteExploration(UserWarning):
+    """An exploration passed, but did not cover everything."""
+
+
+def explore(
+    system: Any,
+    scenario: Callable[[App, str], object],
+    faults: str | Sequence[str] = "lose-reply,crash",
+    *,
+    only: str = "",
+    skip: str = "",
+    allow_gaps: bool = False,
+    repeats: int = 10,
+    watch_s: float = 0.5,
+    timeout_s: float = 60.0,
+    seed: int | None = None,
+) -> Exploration:
+    """Run a scenario without faults, then with each fault at each exchange. Raise AssertionError unless it passes.
+
+    system:     what `crosswind.start` takes
+    scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async
+    faults:     any of lose-request, lose-reply, hang and crash
+    only, skip: a text or regular expression that selects trials by their line
+    allow_gaps: pass, with a warning, although some traffic could not be named or hit
+    repeats:    how many exchanges of one name to try, if a run has several
+    watch_s:    how long to watch for more exchanges after the scenario has returned
+    timeout_s:  how long one run of the scenario may take
+    """
+    __tracebackhide__ = True
+    for name, value in (("watch_s", watch_s), ("timeout_s", timeout_s)):
+        if not isinstance(value, (int, float)) or not 0 < value < math.inf:
+            raise PlanError(f"{name}={value!r}: expected a number of seconds above 0")
+    try:
+        selection = Selection(faults, only, skip, repeats, os.environ.get(TRIAL_VARIABLE, ""))
+        calls = Scenario(scenario, timeout_s)
+        described = _with_proxies(system)
+    except PlanError as error:
+        raise error.with_traceback(None) from None
+    hide = Secrets(described).hide
+    spelled = spell(sys._getframe(1), system=system, scenario=scenario)
+    words = ["pytest", SESSION["test"]] if "test" in SESSION else sys.orig_argv
+    result = Exploration(
+        system=hide(spelled["system"]),
+        scenario=hide(spelled["scenario"]),
+        is_async=inspect.iscoroutinefunction(scenario),
+        command=shlex.join(words) if "test" in SESSION else hide(shlex.join(words)),
+        seed=seed_of_test() if seed is None else seed,
+        allow_gaps=allow_gaps,
+    )
+    began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
+    try:
+        with (
+            contextlib.closing(Progress(result)) as progress,
+            contextlib.closing(calls),
+            contextlib.closing(Runner(system, calls, result.seed, watch_s)) as runner,
+        ):
+            Explorer(runner, result, progress).explore(selection)
+    finally:
+        result.seconds = time.monotonic() - began_s
+        if result.finished or result.trials or result.baseline.error:
+            try:
+                result.report = write_report(result, parent)
+            except OSError as error:
+                print(f"The report could not be written: {error}", file=sys.stderr)
+    if result.validity is not Validity.YES:
+        failure = ExplorationFailed(summary(result))
+        failure.result = result
+        raise failure
+    print(summary(result))
+    if not result.complete:
+        warnings.warn(summary(result), IncompleteExploration, stacklevel=2)
+    return result
+
+
+def _with_proxies(system: Any) -> Any:
+    """Return the object that describes the system. Raises PlanError if no proxy can watch its traffic."""
+    described = system_of(system, {})
+    if isinstance(described, str) or wanted(described, None) in (None, HOSTS):
+        raise PlanError(
+            'explore needs local roles with network = "proxies"; for a server in a container, use crosswind.External'
+        )
+    return described

@@ -1,0 +1,93 @@
+"""Orders the trials, and decides which exchange a failure is blamed on.
+
+Trials share a cluster while they pass, so each also shows that the system has recovered from the one before.
+A failure therefore has two suspects: its own fault and the previous one. Each is tried alone on a fresh cluster.
+"""
+
+from __future__ import annotations
+
+from crosswind.harness.explore.points import Selection, unnamed
+from crosswind.harness.explore.progress import Progress
+from crosswind.harness.explore.runner import FailsWithoutFault, Runner
+from crosswind.reports.exploration.result import Exploration, Outcome, Point, Trial
+
+
+class Explorer:
+    def __init__(self, runner: Runner, result: Exploration, progress: Progress) -> None:
+        self._runner, self._result, self._progress = runner, result, progress
+        self._trials = result.trials
+        # The index of the last trial whose fault hit the current cluster.
+        self._previous: int | None = None
+
+    def explore(self, selection: Selection) -> None:
+        """Fill in the result."""
+        try:
+            points = self._survey(selection)
+            self._progress.total = len(points)
+            for point in points:
+                self._try(point)
+            self._check_recovery()
+            self._runner.close()
+            self._result.finished = True
+        except FailsWithoutFault as error:
+            self._result.baseline = error.trial
+            if missing := self._progress.total - len(self._trials):
+                self._result.left_out.append(f"{missing} trials, since the scenario failed without any fault")
+
+    def _survey(self, selection: Selection) -> list[Point]:
+        """Run the scenario twice, since timers add exchanges to one run that the next does not have."""
+        self._progress.doing("running the scenario without faults")
+        runner, result = self._runner, self._result
+        warm_up = runner.start()
+        runs = [runner.watch(), runner.watch()]
+        result.baseline = runs[-1]
+        points, result.left_out = selection.points([run.messages for run in runs], runner.immortal())
+        result.blind_spots = (
+            unnamed([it for run in (warm_up, *runs) for it in run.messages]) + runner.unseen()
+        )
+        return points
+
+    def _try(self, point: Point) -> None:
+        self._progress.doing(str(point))
+        trial = self._runner.trial(point)
+        index = len(self._trials)
+        self._trials.append(trial)
+        if trial.outcome is Outcome.FAIL:
+            self._blame(index)
+        elif trial.hit:
+            self._previous = index
+        self._progress.done(self._trials[index])
+
+    def _blame(self, index: int) -> None:
+        first, previous, self._previous = self._trials[index], self._previous, None
+        first.outcome = Outcome.FLAKY
+        again = self._alone(first)
+        if again.outcome is Outcome.FAIL:
+            self._trials[index] = again
+        elif (
+            previous is not None and (earlier := self._alone(self._trials[previous])).outcome is Outcome.FAIL
+        ):
+            self._trials[previous], self._trials[index] = earlier, again
+            self._progress.done(earlier)
+        else:
+            first.notes.append(f"did not come back {self._runner.fresh}: {again.outcome}")
+
+    def _check_recovery(self) -> None:
+        """Run the scenario once more, since no trial follows the last fault."""
+        if self._previous is None:
+            return
+        index, self._previous = self._previous, None
+        if failed := self._runner.failure_after(self._trials[index]):
+            self._trials[index] = failed
+            self._blame(index)
+            self._progress.done(self._trials[index])
+
+    def _alone(self, trial: Trial) -> Trial:
+        assert trial.point
+        self._progress.doing(f"confirming {trial.point}")
+        self._runner.start()
+        again = self._runner.trial(trial.point, run_again=True)
+        if again.outcome is Outcome.FAIL and not again.hit:
+            again.point = None
+            raise FailsWithoutFault(again)
+        return again

@@ -1,0 +1,124 @@
+"""Calls the user's scenario within a time limit, and tells what kind of error it raised."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import itertools
+import re
+import signal
+import threading
+import uuid
+from collections.abc import Callable, Coroutine, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.scripted import App
+
+# Client libraries share no base class for these errors, but they agree on the names.
+_CONNECTION = re.compile(
+    r"Connect(ion)?(Error|Failure|Closed|Lost|DoesNotExist)|Disconnect|IncompleteRead|ProtocolError"
+    r"|NetworkError|ClientPayloadError|ChunkedEncodingError|EOFError"
+)
+_DATABASE_CONNECTION = re.compile(r"connection|socket", re.IGNORECASE)
+_NUMBERS = itertools.count()
+
+
+def new_key() -> str:
+    """Return a key that no run has used, not even with the same seed: a server may outlive the test."""
+    return f"k{next(_NUMBERS) % 10_000:04}{uuid.uuid4().hex[:8]}"
+
+
+class Stuck(BaseException):
+    """The scenario did not return in time. A scenario's `except Exception` must not swallow this."""
+
+
+class Scenario:
+    """A plain scenario runs in the caller's thread. All runs of an async one share one event loop."""
+
+    def __init__(self, function: Callable[[App, str], object], timeout_s: float) -> None:
+        try:
+            inspect.signature(function).bind("app", "key")
+        except TypeError:
+            raise PlanError(
+                "the scenario must be a function of two arguments: def scenario(app, key)"
+            ) from None
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise PlanError("the scenario is a generator, so its checks would never run; remove its `yield`")
+        self._function, self._timeout_s = function, timeout_s
+        self._too_late = f"the scenario did not return within {timeout_s:g} s (timeout_s)"
+        # The caller's thread may be running a loop already.
+        self._thread, self._loop = ThreadPoolExecutor(1, "scenario"), asyncio.Runner()
+
+    def run(self, app: App, unblock: Callable[[], object] = bool) -> None:
+        """Run the scenario with a new key. At the time limit, call `unblock` and interrupt it."""
+        with self._limit(unblock):
+            returned = self._function(app, new_key())
+            if inspect.iscoroutine(returned):
+                returned = self._await(returned)
+        if returned is False:
+            raise AssertionError("the scenario returned False")
+
+    def close(self) -> None:
+        self._thread.submit(self._loop.close)
+        self._thread.shutdown(wait=False)
+
+    def _await(self, work: Coroutine[Any, Any, object]) -> object:
+        loop = self._thread.submit(self._loop.get_loop).result()
+        task = loop.create_task(work)
+        try:
+            self._thread.submit(self._loop.run, asyncio.wait([task], timeout=self._timeout_s)).result()
+            if not task.done():
+                raise Stuck(self._too_late)
+            return task.result()
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
+
+    @contextlib.contextmanager
+    def _limit(self, unblock: Callable[[], object]) -> Iterator[None]:
+        """Interrupt by a signal, which only the main thread can get. SIGALRM is left to pytest-timeout."""
+        thread, running, expired = threading.current_thread(), True, threading.Event()
+        is_main = thread is threading.main_thread()
+
+        def interrupt(*_: object) -> None:
+            if running:
+                raise Stuck(self._too_late)
+
+        def expire() -> None:
+            expired.set()
+            if is_main and thread.ident:
+                signal.pthread_kill(thread.ident, signal.SIGUSR2)
+            unblock()
+
+        before = signal.signal(signal.SIGUSR2, interrupt) if is_main else None
+        timer = threading.Timer(self._timeout_s, expire)
+        timer.start()
+        try:
+            yield
+        except Exception:
+            if not expired.is_set():
+                raise
+        finally:
+            running = False
+            timer.cancel()
+            timer.join()
+            if is_main:
+                signal.signal(signal.SIGUSR2, before or signal.SIG_DFL)
+        if expired.is_set():
+            raise Stuck(self._too_late)
+
+
+def is_connection_error(error: BaseException, *, or_timeout: bool, depth: int = 5) -> bool:
+    """Tell whether a client library raised this because its connection broke."""
+    if isinstance(error, AssertionError) or not isinstance(error, Exception) or not depth:
+        return False
+    names = " ".join(kind.__name__ for kind in type(error).__mro__)
+    if _CONNECTION.search(names) or (or_timeout and "Timeout" in names):
+        return True
+    # DB-API drivers raise this class also for errors that the server sent, which have a code.
+    if "OperationalError" in names and _DATABASE_CONNECTION.search(str(error)):
+        return not (getattr(error, "sqlstate", None) or getattr(error, "pgcode", None))
+    causes = (it for it in (error.__cause__, *error.args) if isinstance(it, BaseException))
+    return any(is_connection_error(it, or_timeout=or_timeout, depth=depth - 1) for it in causes)

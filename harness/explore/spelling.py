@@ -1,0 +1,54 @@
+"""Finds out how a test wrote the arguments of `explore`, so that the printed test runs when pasted beside it."""
+
+from __future__ import annotations
+
+import ast
+import inspect
+import linecache
+from types import FrameType
+
+
+def spell(caller: FrameType, **arguments: object) -> dict[str, str]:
+    """Return an expression for each of the first arguments of the call that this frame is making."""
+    written: dict[str | None, ast.expr] = {}
+    if call := _call(caller):
+        written = dict(zip(arguments, call.args, strict=False))
+        written |= {keyword.arg: keyword.value for keyword in call.keywords}
+    spelled = {}
+    for name, value in arguments.items():
+        node = written.get(name)
+        if node is None or isinstance(node, ast.Starred):
+            spelled[name] = _global_name(caller, value) or name
+        else:
+            text = ast.unparse(_WithoutLocals(caller).visit(node))
+            spelled[name] = f"({text})" if isinstance(node, (ast.Lambda, ast.IfExp)) else text
+    return spelled
+
+
+def _call(caller: FrameType) -> ast.Call | None:
+    position = tuple(inspect.getframeinfo(caller, 0).positions or ())
+    try:
+        tree = ast.parse("".join(linecache.getlines(caller.f_code.co_filename)))
+    except SyntaxError:  # the file has changed
+        return None
+    calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call))
+    return next(
+        (it for it in calls if (it.lineno, it.end_lineno, it.col_offset, it.end_col_offset) == position), None
+    )
+
+
+def _global_name(caller: FrameType, value: object) -> str | None:
+    return next((name for name, other in caller.f_globals.items() if other is value), None)
+
+
+class _WithoutLocals(ast.NodeTransformer):
+    """Replaces a test's parameters by their values. Texts keep their names, since they may be passwords."""
+
+    def __init__(self, caller: FrameType) -> None:
+        self._caller = caller
+
+    def visit_Name(self, node: ast.Name) -> ast.expr:
+        value = self._caller.f_locals.get(node.id, node)
+        if value is None or type(value) in (bool, int, float):
+            return ast.Constant(value)
+        return ast.Name(_global_name(self._caller, value) or node.id)

@@ -1,0 +1,1 @@
+"""The result of `crosswind.explore`, as data, as text and as a page."""

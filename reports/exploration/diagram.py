@@ -1,0 +1,113 @@
+"""The sequence diagram of one run of a scenario."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from itertools import groupby
+
+from markupsafe import Markup
+
+from crosswind.reports import words
+from crosswind.reports.exploration.result import Message
+from crosswind.reports.svg import element
+
+_ROW, _TOP, _LEFT, _LANE, _HEAD = 28, 62, 150, 340, 150
+# How many exchanges are drawn on each side of the fault, and how many of one name.
+_AROUND, _REPEATS = 40, 3
+_EFFECTS = {
+    "lose-request": "request lost",
+    "lose-reply": "reply lost",
+    "hang": "reply never arrives",
+    "crash": "caller killed",
+}
+
+
+def diagram(messages: Sequence[Message]) -> Markup:
+    """Draw a line for each role and an arrow for each message. The fault's arrow ends in a cross."""
+    hit = {it.exchange for it in messages if it.fault}
+    messages = [it for it in messages if not it.routine or it.exchange in hit]
+    if not messages:
+        return element("p", "No exchange was seen.", class_="note")
+    roles = dict.fromkeys(role for it in messages for role in (it.source, it.target))
+    lanes = {role: _LEFT + n * _LANE for n, role in enumerate(sorted(roles, key=lambda it: it != "client"))}
+    asked = {it.exchange for it in messages if it.side == "request"}
+    shown = _chosen(messages, hit)
+    rows: list[Markup] = []
+    for visible, group in groupby(messages, key=lambda it: it.exchange in shown):
+        if visible:
+            for message in group:
+                rows.append(_arrow(message, lanes, _TOP + len(rows) * _ROW, message.exchange in asked))
+        else:
+            text = f"⋮ {len([*group]):,} more"
+            rows.append(element("text", text, x=4, y=_TOP + len(rows) * _ROW))
+    height = _TOP + len(rows) * _ROW
+    heads = [
+        element(
+            "g",
+            element("line", x1=x, x2=x, y1=30, y2=height),
+            element("rect", x=x - _HEAD // 2, y=1, width=_HEAD, height=30, rx=6),
+            element("text", words.shorten(role, 20), x=x, y=21),
+            class_="role",
+        )
+        for role, x in lanes.items()
+    ]
+    width = max(lanes.values()) + _HEAD
+    return element(
+        "svg",
+        *heads,
+        *rows,
+        width=width,
+        height=height,
+        class_="sequence",
+        role="img",
+        aria_label="Sequence diagram",
+    )
+
+
+def _chosen(messages: Sequence[Message], hit: set[int]) -> set[int]:
+    """Return the exchanges to draw: those near the fault, without the many repeats of a poll."""
+    names = {it.exchange: (it.source, it.target, it.label) for it in messages}
+    counts: Counter[tuple[str, str, str]] = Counter()
+    kept = []
+    for exchange, name in names.items():
+        counts[name] += 1
+        if exchange in hit:
+            counts.clear()  # a retry must show
+        if counts[name] <= _REPEATS:
+            kept.append(exchange)
+    middle = next((n for n, exchange in enumerate(kept) if exchange in hit), _AROUND)
+    return {*kept[max(0, middle - _AROUND) : middle + _AROUND]}
+
+
+def _arrow(message: Message, lanes: dict[str, int], y: int, asked: bool) -> Markup:
+    start, end, text = lanes[message.source], lanes[message.target], message.label
+    if message.side == "reply":
+        start, end = end, start
+        if asked and len(text) > 24:
+            text = text.rpartition(" -> ")[2]
+    sign = 1 if end > start else -1
+    parts = [
+        element("title", message.label),
+        element("text", f"{message.time_s:.3f} s", x=4, y=y),
+        element(
+            "text",
+            words.without_middle(text.replace("->", "→"), 44),
+            x=start + 10 * sign,
+            y=y - 6,
+            text_anchor="start" if sign > 0 else "end",
+            class_="label",
+        ),
+    ]
+    if message.fault:
+        end -= 24 * sign
+        parts.insert(0, element("rect", x=0, y=y - 20, width="100%", height=_ROW, rx=4))
+        effect = _EFFECTS.get(message.fault, message.fault)
+        parts.append(element("text", effect, x=max(lanes.values()) + 12, y=y - 1))
+    tip = (
+        f"M{end - 5} {y - 5}l10 10m0-10l-10 10"
+        if message.fault
+        else f"M{end - 7 * sign} {y - 4}L{end} {y}l{-7 * sign} 4"
+    )
+    parts += [element("line", x1=start, x2=end, y1=y, y2=y), element("path", d=tip)]
+    return element("g", *parts, class_=message.side + (" broken" if message.fault else ""))

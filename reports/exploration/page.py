@@ -1,0 +1,35 @@
+"""Writes an exploration's report."""
+
+from __future__ import annotations
+
+import json
+import re
+import uuid
+from dataclasses import asdict
+from datetime import UTC, datetime
+from pathlib import Path
+
+from crosswind.reports.exploration import text
+from crosswind.reports.exploration.diagram import diagram
+from crosswind.reports.exploration.result import Exploration, Outcome
+from crosswind.reports.template import page_of
+
+EXPLORATIONS = Path("reports/explorations")
+_BADGES = {Outcome.OK: "yes", Outcome.FAIL: "no", Outcome.FLAKY: "unknown"}
+
+
+def write_report(result: Exploration, parent: Path) -> Path:
+    """Write report.html and exploration.json into a new directory, and return the page's path."""
+    name = re.sub(r"\W+", "-", result.scenario)[:60]
+    directory = parent / f"{datetime.now(UTC):%Y%m%dT%H%M%S}-{name}-{uuid.uuid4().hex[:4]}"
+    directory.mkdir(parents=True)
+    failed = result.having(Outcome.FAIL, Outcome.FLAKY)
+    page = page_of(
+        "exploration.html", result=result, failed=failed, text=text, diagram=diagram, badges=_BADGES
+    )
+    path = directory / "report.html"
+    path.write_text(page, encoding="utf-8")
+    verdict = {"validity": result.validity.value, "complete": result.complete, "gaps": result.gaps}
+    facts = verdict | asdict(result) | {"report": path.name}
+    (directory / "exploration.json").write_text(json.dumps(facts, indent=1), encoding="utf-8")
+    return path

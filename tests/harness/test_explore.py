@@ -1,0 +1,250 @@
+"""`crosswind.explore` on a real Redis. The scenarios play the application, each with one kind of defect."""
+
+import asyncio
+import contextlib
+import itertools
+import json
+import shlex
+import shutil
+import socket
+import urllib.error
+
+import pytest
+import redis
+import redis.asyncio
+
+import crosswind
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, runner
+from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.scenario import is_connection_error
+from crosswind.reports.exploration import text
+from crosswind.reports.exploration.diagram import diagram
+from crosswind.reports.exploration.result import Message
+
+
+def real(test):
+    return pytest.mark.systems(
+        pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")(test)
+    )
+
+
+class Store:
+    roles = {"db": crosswind.Redis()}
+
+
+@pytest.fixture(autouse=True)
+def in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(runner, "PATIENCE_S", 0.05)
+
+
+def ask(app, *command, direct=False):
+    with redis.from_url(f"redis://{app.address('db', direct=direct)}", socket_timeout=None) as db:
+        return db.execute_command(*command)
+
+
+def retried(app, *command):
+    """Send a command until it succeeds, and return whether that took a retry."""
+    with contextlib.suppress(redis.ConnectionError):
+        ask(app, *command)
+        return False
+    ask(app, *command)
+    return True
+
+
+def visit(app, key):
+    retried(app, "INCR", "all")
+    retried(app, "INCR", key)
+    assert ask(app, "GET", key, direct=True) == b"1", "<b>twice</b> at redis://:swordfish@db"
+
+
+def failure(scenario, faults="lose-reply", system=Store, **options):
+    with pytest.raises(ExplorationFailed) as raised:
+        crosswind.explore(system, scenario, faults, watch_s=0.01, **options)
+    return raised.value.result
+
+
+def outcomes(result):
+    return [trial.outcome for trial in result.trials]
+
+
+@real
+def test_a_failure_is_blamed_reported_and_repeated(monkeypatch):
+    result = failure(visit, "lose-request,lose-reply")
+    assert outcomes(result) == ["ok", "ok", "ok", "FAIL"]
+    [failed] = result.failures
+    assert str(failed.point) == "lose-reply client -> db: INCR -> ok #2"
+
+    page, data = result.report.read_text(), result.report.with_name("exploration.json").read_text()
+    assert page.count('class="reply broken"') == 1 and "Ready to accept connections" in page
+    assert "&lt;b&gt;twice" in page and "<b>twice" not in page
+    assert "swordfish" not in page + data + text.summary(result)
+    assert json.loads(data)["validity"] == "no"
+
+    with pytest.raises(AssertionError, match="twice"):
+        exec(text.scripted_test(result, failed) + "\ntest_lose_reply()", dict(globals()))
+    monkeypatch.setenv(*shlex.split(text.command(result, failed))[0].split("="))
+    assert [trial.point for trial in failure(visit).trials] == [failed.point]
+
+
+@real
+def test_a_correct_async_scenario_passes_inside_an_event_loop():
+    async def visit_once(app, key):
+        async with redis.asyncio.from_url(f"redis://{app.address('db')}") as db:
+            try:
+                await db.sadd(key, "visit")
+            except redis.ConnectionError:
+                await db.sadd(key, "visit")
+        assert ask(app, "SCARD", key, direct=True) == 1
+
+    async def test():
+        return crosswind.explore(Store, visit_once, "lose-request,lose-reply", watch_s=0.01)
+
+    result = asyncio.run(test())
+    assert outcomes(result) == ["ok", "ok"] and result.complete
+
+
+@real
+def test_a_server_that_runs_already_gets_fresh_keys():
+    with crosswind.start(Store) as server:
+
+        class Running:
+            roles = {"db": crosswind.External(str(server.address("db", direct=True)))}
+
+        assert outcomes(failure(visit, system=Running)) == ["ok", "FAIL"]
+
+
+@real
+def test_a_scenario_that_fails_by_itself_blames_no_exchange():
+    result = failure(lambda app, key: pytest.fail("wrong"))
+    assert text.headline(result) == "the scenario fails without any fault" and not result.trials
+
+
+@real
+def test_a_failure_that_does_not_come_back_is_not_green():
+    retries = itertools.count()
+
+    def once(app, key):
+        assert not retried(app, "SET", key, 1) or next(retries)
+
+    assert outcomes(failure(once, allow_gaps=True)) == ["FLAKY"]
+
+
+@real
+@pytest.mark.parametrize(("culprit", "expected"), [("SET", ["FAIL", "ok"]), ("APPEND", ["ok", "FAIL"])])
+def test_a_fault_that_breaks_only_the_next_run_gets_the_blame(culprit, expected):
+    def leaves_a_lock(app, key):
+        locked = ask(app, "GET", "lock", direct=True)
+        for command in ("SET", "APPEND"):
+            if retried(app, command, key, 1) and command == culprit:
+                ask(app, "SET", "lock", 1, direct=True)
+        assert not locked
+
+    result = failure(leaves_a_lock)
+    assert outcomes(result) == expected and result.failures[0].broke_next_run
+
+
+@real
+def test_an_error_of_the_own_client_is_a_gap_and_no_failure():
+    def careless(app, key):
+        retried(app, "SET", key, 1)
+        assert ask(app, "GET", key)
+
+    with pytest.warns(IncompleteExploration, match="own client"):
+        result = crosswind.explore(Store, careless, "lose-reply", watch_s=0.01)
+    assert outcomes(result) == ["ok", "client error"] and not result.complete
+    assert "nothing was shown" in text.headline(failure(careless, only="GET"))
+
+
+@real
+def test_an_exchange_that_no_fault_hits_is_not_green():
+    runs = itertools.count()
+
+    def changing(app, key):
+        retried(app, "SET", key, 1)
+        if next(runs) < 3:
+            ask(app, "GET", key)
+
+    assert outcomes(failure(changing)) == ["ok", "not hit"]
+
+
+@real
+def test_traffic_without_names_is_explored_by_turns_and_does_not_pass():
+    def inline(app, key):
+        address = app.address("db")
+        with (
+            socket.create_connection((address.host, address.port)) as db,
+            contextlib.suppress(ConnectionError),
+        ):
+            for _ in range(2):
+                db.sendall(f"SET {key} 1\r\n".encode())
+                db.recv(99)
+        assert ask(app, "GET", key, direct=True)
+
+    result = failure(inline)
+    assert outcomes(result) == ["ok", "ok"] and "only by turns" in text.summary(result)
+    result.allow_gaps = True
+    assert result.validity.value == "yes" and not result.complete
+
+
+@real
+def test_a_client_without_a_timeout_fails_under_hang():
+    [failed] = failure(lambda app, key: ask(app, "SET", key, 1), "hang", timeout_s=2).failures
+    assert "did not return within 2 s" in failed.error
+
+
+def replies(*labels):
+    return [
+        Message(0, "worker", "db", "reply", it, hash((n, it)), "redis", False, None)
+        for n, it in enumerate(labels)
+    ]
+
+
+def test_polls_are_tried_once_and_work_each_time():
+    work = ["SET -> ok"] * 3
+    runs = [replies(*work, *["POP -> empty"] * 9), replies(*work, *["POP -> empty"] * 7, "TIMER -> ok")]
+    points, left_out = Selection("crash", "", "", 2, "").points(runs, {"client"})
+    assert [it.label for it in points] == ["SET -> ok", "SET -> ok", "POP -> empty", "TIMER -> ok"]
+    assert points[0].regular and not points[-1].regular
+    assert left_out == ["worker -> db: SET -> ok occurs 3 times; repeats=2 limits the trials"]
+
+
+def test_a_long_diagram_is_cut_around_the_fault():
+    others = replies(*(f"<C{n}> -> ok" for n in range(2000)))
+    hit = Message(0, "worker", "db", "reply", "POP -> ok", 0, "redis", False, "hang")
+    picture = diagram([*others[:1500], hit, *others[1500:]])
+    assert "reply never arrives" in picture and "&lt;C1501" in picture and picture.count("<g") < 100
+
+
+@pytest.mark.parametrize(
+    ("error", "expected"),
+    [
+        (urllib.error.URLError(ConnectionResetError()), True),
+        (redis.ConnectionError(), True),
+        (AssertionError(ConnectionResetError()), False),
+        (FileNotFoundError(), False),
+        (TimeoutError(), False),
+        (redis.ResponseError("connection"), False),
+    ],
+)
+def test_only_a_broken_connection_counts_as_a_client_error(error, expected):
+    assert is_connection_error(error, or_timeout=False) is expected
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"faults": "partition"}, "there are: lose-request"),
+        ({"faults": []}, "there are: lose-request"),
+        ({"only": "("}, "regular expression"),
+        ({"system": type("OnHosts", (Store,), {"network": "hosts"})}, "needs local roles"),
+        ({"repeats": 0}, "above 0"),
+        ({"timeout_s": None}, "above 0"),
+        ({"scenario": lambda app: None}, "two arguments"),
+        ({"scenario": lambda app, key: (yield)}, "generator"),
+    ],
+)
+def test_bad_arguments_are_refused_before_anything_starts(options, message):
+    with pytest.raises(PlanError, match=message):
+        crosswind.explore(**{"system": Store, "scenario": visit} | options)
