@@ -1,0 +1,63 @@
+"""Measures what a passing trial of `crosswind.explore` costs on top of its scenario. Needs redis-server.
+
+    python benchmarks/explore.py
+
+The cost is the time from the end of one trial's scenario to the start of the next. Exits with 1 above the target.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import itertools
+import os
+import statistics
+import sys
+import tempfile
+import time
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+import crosswind
+from crosswind.harness.scripted import App
+
+TARGET_S = 0.2
+WRITES = 30
+
+
+class Store:
+    roles = {"db": crosswind.Redis()}
+
+
+def costs_s(fault: str) -> list[float]:
+    """Explore a correct scenario, and return the cost of each trial."""
+    runs: list[tuple[float, float]] = []
+
+    def write(app: App, key: str) -> None:
+        began_s = time.monotonic()
+        with redis.Redis(app.address("db").host, retry=Retry(NoBackoff(), 3), socket_timeout=0.3) as db:
+            assert all(db.set(f"{key}-{n}", n) for n in range(WRITES))
+        runs.append((began_s, time.monotonic()))
+
+    with contextlib.redirect_stdout(io.StringIO()):
+        result = crosswind.explore(Store, write, fault, repeats=WRITES)
+    # Three runs come before the trials, and one after them.
+    assert result.complete and len(runs) == 3 + WRITES + 1
+    return [later[0] - earlier[1] for earlier, later in itertools.pairwise(runs[3:])]
+
+
+def main() -> int:
+    print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}; target: under {TARGET_S} s")
+    medians = []
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+        for fault in ("lose-request", "lose-reply", "hang"):
+            costs = costs_s(fault)
+            medians.append(statistics.median(costs))
+            print(f"{fault:12} {len(costs)} trials: median {medians[-1]:.3f} s, most {max(costs):.3f} s")
+    return int(max(medians) >= TARGET_S)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

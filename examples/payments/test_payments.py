@@ -1,0 +1,48 @@
+"""Finds the double charge in payments.py. Needs PostgreSQL and psycopg.
+
+pytest -s examples/payments
+"""
+
+from contextlib import closing
+from http.client import HTTPConnection
+
+import psycopg
+import pytest
+
+import crosswind
+
+
+class Payments:
+    def __init__(self, idempotent):
+        env = {"HOST": "{listen.host}", "DATABASE": "postgresql://postgres@{db}", "IDEMPOTENT": idempotent}
+        self.roles = {
+            "db": crosswind.Postgres(),
+            "api": crosswind.Program("{python} -m payments", port=8000, env=env),
+        }
+
+
+def post(address, path):
+    try:
+        with closing(HTTPConnection(address.host, address.port, timeout=10)) as http:
+            http.request("POST", path)
+            return http.getresponse().status == 204
+    except ConnectionError:
+        return False
+
+
+def pay(app, key):
+    app.eventually(lambda: post(app.address("api"), f"/pay/{key}"))  # the customer tries until it works
+    with psycopg.connect(f"postgresql://postgres@{app.address('db', direct=True)}") as db:
+        [charges] = db.execute("SELECT count(*) FROM charges WHERE order_id = %s", [key]).fetchone()
+    assert charges == 1, f"charged {charges} times"
+
+
+def test_a_retry_charges_twice():
+    with pytest.raises(AssertionError, match=r"FAIL .* COMMIT of INSERT charges .*charged 2 times") as found:
+        crosswind.explore(Payments(idempotent=False), pay, "lose-reply")
+    print(found.value)
+
+
+def test_an_idempotency_key_charges_once():
+    result = crosswind.explore(Payments(idempotent=True), pay, "lose-request,lose-reply,crash")
+    assert result.complete
