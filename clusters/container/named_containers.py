@@ -4,46 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
-import shlex
 from collections.abc import Sequence
 
+from crosswind.clusters.container.addresses import addresses_of, end_of
 from crosswind.clusters.container.containers import Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Engine
-from crosswind.clusters.container.sidecar import Side, image, run_command
+from crosswind.clusters.container.sidecar import image, run_command, start_shaper
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
-from crosswind.clusters.netns.container_links import ContainerLinks
-from crosswind.clusters.netns.cuts import Place
-from crosswind.clusters.netns.delayer import PRIORITY
-
-# What faults of links change in a container's network, and how that is undone.
-LOOK = f"iptables-save -t mangle; ip6tables-save -t mangle; ip rule show priority {PRIORITY}"
-HEAL = f"""
-for restore in iptables-restore ip6tables-restore; do printf '*mangle\\nCOMMIT\\n' | $restore; done
-ip rule delete priority {PRIORITY}"""
+from crosswind.clusters.netns.network import HasNetwork
 
 # What a user may have meant who names no container.
 OF_NODES = "for a process say --process"
 OF_LINKS = "processes can be parted only if Crosswind starts them: see `crosswind new`"
 
 
-class NamedContainers:
+class NamedContainers(HasNetwork):
     """Verbs and facts are as nemesis/nemesis.py has them.
 
     words: the containers: names, or services of a Compose project
-    links: whether links between them are to be cut or delayed, which needs a side container
+    links: whether links between them are to be harmed, which needs a side container
+    seed:  decides which packets a fault hits
     nodes: the containers' names, in the same order, once it has started
     """
 
     nodes: tuple[str, ...] = ()
 
-    def __init__(self, words: Sequence[str], *, links: bool) -> None:
+    def __init__(self, words: Sequence[str], *, links: bool, seed: int = 0) -> None:
         self._words, self._needs_links = words, links
         self._engine = Engine()
         self._found: dict[str, Facts] = {}  # as `docker inspect` shows them
         self._containers = Containers(self._engine, lambda node: str(self._found[node]["Id"]), _note, _note)
-        self._links: ContainerLinks | None = None
+        self._seed = seed
 
     async def start(self) -> None:
         """Find the containers. Raises ClusterError if one of them does not run, or cannot be harmed alone."""
@@ -62,32 +54,19 @@ class NamedContainers:
             mode = facts["HostConfig"]["NetworkMode"]
             if mode == "host" or mode.startswith("container:"):
                 raise ClusterError(f"{node} shares its network ({mode}), so a fault would harm others, too")
-        places = {node: Place.of(facts) for node, facts in self._found.items()}
-        heal = "\n".join(f"{place.enter} sh -c {shlex.quote(HEAL)}" for place in places.values())
-        name = f"crosswind-fault-{os.getpid()}"
-        side = Side(name, run_command(name, await asyncio.to_thread(image, self._engine), heal))
-        self._links = ContainerLinks((side, side), seed=0)
-        for node, place in places.items():
-            said = await side.run(f"{place.enter} sh -c {shlex.quote(LOOK)}")
-            if re.search(rf"^(-A|{PRIORITY}:)", said, re.MULTILINE):
-                raise ClusterError(
-                    f"{node} has rules of its own in the table mangle, or another fault: neither may be lost"
-                )
-        others = [
-            address
-            for facts in everything
-            if _name(facts) not in places
-            for address in Place.of(facts).addresses.values()
-        ]
-        await self._links.move(places, others)
+        python = run_command(f"crosswind-fault-{os.getpid()}", await asyncio.to_thread(image, self._engine))
+        self._network = await start_shaper(python, self._seed, lambda error: None)  # the heal reports its end
+        await self._network.move(
+            {node: end_of(facts) for node, facts in self._found.items()}, addresses_of(everything)
+        )
 
     async def close(self) -> None:
-        if self._links is not None:
-            await self._links.close()
+        if self._network is not None:
+            await self._network.close()
         self._engine.close()
 
     async def still_harmed(self) -> list[str]:
-        harmed = await self._links.still_harmed() if self._links is not None else []
+        harmed = await self._network.still_harmed() if self._network is not None else []
         return [*harmed, *await self._containers.still_frozen(self.nodes)]
 
     async def restarted(self) -> list[str]:
@@ -100,9 +79,8 @@ class NamedContainers:
         ]
 
     @property
-    def links(self) -> ContainerLinks:
-        assert self._links is not None
-        return self._links
+    def links(self) -> HasNetwork:
+        return self
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
         return await self._containers.pause(nodes)

@@ -1,32 +1,49 @@
 """A side container, which reaches into other containers from outside: their images need neither a shell nor root.
 
-It sees the processes of the engine's host, and may enter their network namespaces. Commands go to a standing shell,
-since a new one would take ten times as long. Nothing here needs root on this machine.
+It sees the processes of the engine's host, and runs the shaper in their network namespaces. The shaper's code comes
+over stdin, so the image needs only Python. Nothing here needs root on this machine.
 """
 
 from __future__ import annotations
 
 import asyncio
-import itertools
+import io
 import os
-import sys
-from collections.abc import Sequence
+import zipfile
+from collections.abc import Callable, Sequence
+from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.netns.network import SHAPER, Network
 
-ANSWERS_WITHIN_S = 15.0
 IMAGE_VARIABLE = "CROSSWIND_SIDE_IMAGE"
 IMAGE = "crosswind/side"
 # What `make build` makes where no registry answers; it has all that is needed.
 BASE_IMAGE = "crosswind/base"
-TUN = "/dev/net/tun"  # only to delay links
-PROGRAMS = "bash, nsenter, iptables, ip, ping and python3"
+PROGRAMS = "sleep, and python3 in version 3.9 or later"
 DOCKERFILE = """\
 FROM debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends iptables iproute2 iputils-ping python3
+RUN apt-get update && apt-get install -y --no-install-recommends iputils-ping python3
+"""
+# {package: the files that the shaper needs of it}
+SOURCES = {
+    "crosswind.clusters": ("errors.py", "machine/pipe.py", "netns/ends.py", "netns/shaper/*.py"),
+    "pyroute2": ("[!_]*.py", "*/**/*.py"),
+}
+# Reads a ZIP archive of this size from stdin, and not a byte more, and runs a module in it.
+BOOT = """\
+import os, runpy, sys
+if sys.version_info < (3, 9):
+    sys.exit("the side container needs Python 3.9 or later: set {variable}")
+archive, left = os.memfd_create("shaper"), {size}
+while left:
+    left -= os.write(archive, os.read(0, left)) or sys.exit()
+sys.path.insert(0, "/proc/self/fd/%d" % archive)
+runpy.run_module("{module}", run_name="__main__")
 """
 
 
@@ -55,73 +72,48 @@ def service(image: str) -> dict[str, Any]:
         # The first two to enter another container's network, the others to change it and to send there.
         "cap_add": ["SYS_ADMIN", "SYS_PTRACE", "NET_ADMIN", "NET_RAW"],
         "security_opt": ["apparmor=unconfined"],
-        "devices": [TUN] if Path(TUN).exists() or sys.platform != "linux" else [],
         "stop_grace_period": "0s",
     }
 
 
-def run_command(container: str, image: str, heal: str) -> list[str]:
-    """Return a command that starts a side container of its own, with a shell that reads commands. When its stdin
-    ends, for whatever reason, the commands `heal` run, and the container removes itself."""
+def exec_command(container: str) -> list[str]:
+    """Return the command for Python in a side container that runs."""
+    return ["docker", "exec", "-i", container, "python3"]
+
+
+def run_command(container: str, image: str) -> list[str]:
+    """Return the command for Python in a new side container, which removes itself afterwards."""
     how = service(image)
     return [
         *("docker", "run", "--rm", "-i", f"--name={container}", "--pid=host", "--network=none"),
         *(f"--cap-drop={name}" for name in how["cap_drop"]),
         *(f"--cap-add={name}" for name in how["cap_add"]),
         *(f"--security-opt={option}" for option in how["security_opt"]),
-        *(f"--device={device}" for device in how["devices"]),
-        *("--entrypoint=sh", image, "-c", f"sh\n{heal}"),
+        *("--entrypoint=python3", image),
     ]
 
 
-class Side:
-    """A shell in the side container, which starts with the first call.
+async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[ClusterError], None]) -> Network:
+    """Start the shaper by one of these commands. Raises ClusterError."""
+    archive = await asyncio.to_thread(_archive)
+    boot = BOOT.format(size=len(archive), module=SHAPER, variable=IMAGE_VARIABLE)
+    return await Network.start(seed, ended=ended, command=[*python, "-ISc", boot], program=archive)
 
-    command: starts the shell; None: the container runs already
-    """
 
-    def __init__(self, container: str, command: Sequence[str] | None = None) -> None:
-        self._container = container
-        self._command = command or ("docker", "exec", "-i", container, "sh")
-        self._shell: asyncio.subprocess.Process | None = None
-        self._calls = itertools.count()
-        self._lock = asyncio.Lock()
-
-    async def run(self, script: str) -> str:
-        """Run commands; return what they print, errors included. Raises ClusterError if the shell has ended."""
-        async with self._lock:
-            if self._shell is None:
-                self._shell = await asyncio.create_subprocess_exec(
-                    *self._command,
-                    stdin=asyncio.subprocess.PIPE,
-                    stdout=asyncio.subprocess.PIPE,
-                    stderr=asyncio.subprocess.STDOUT,
-                    start_new_session=True,
-                )
-            try:
-                async with asyncio.timeout(ANSWERS_WITHIN_S):
-                    return await self._answer(self._shell, script)
-            except (TimeoutError, ConnectionError) as error:
-                raise ClusterError(f"the shell in {self._container} does not answer: {error!r}") from None
-
-    async def _answer(self, shell: asyncio.subprocess.Process, script: str) -> str:
-        assert shell.stdin is not None and shell.stdout is not None
-        mark = f"call {next(self._calls)}\n"
-        shell.stdin.write(f"echo {mark}{script}\necho {mark}".encode())
-        await shell.stdin.drain()
-        await self._until(mark, shell.stdout)  # what a call that was cancelled has left
-        return await self._until(mark, shell.stdout)
-
-    async def _until(self, mark: str, output: asyncio.StreamReader) -> str:
-        said = ""
-        while (line := (await output.readline()).decode("utf-8", "replace")) != mark:
-            said += line
-            if not line:
-                raise ClusterError(f"the shell in {self._container} has ended: {said.strip()}")
-        return said
-
-    async def close(self) -> None:
-        shell, self._shell = self._shell, None
-        if shell is not None and shell.stdin is not None:
-            shell.stdin.close()
-            await shell.wait()
+@cache
+def _archive() -> bytes:
+    """Return SOURCES as a ZIP archive. Packages whose __init__.py is not among them get an empty one."""
+    files = {}
+    for package, patterns in SOURCES.items():
+        spec = find_spec(package)
+        if spec is None or spec.origin is None:
+            raise ClusterError(f"faults of links need {package}: pip install {package}")
+        root = Path(spec.origin).parent
+        for file in (file for pattern in patterns for file in root.glob(pattern)):
+            files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()
+    empty = {parent / "__init__.py": b"" for name in files for parent in name.parents[:-1]}
+    data = io.BytesIO()
+    with zipfile.ZipFile(data, "w") as archive:
+        for name, source in (empty | files).items():
+            archive.writestr(name.as_posix(), source)
+    return data.getvalue()

@@ -171,8 +171,8 @@ class Network:
         await self._after_polls(polled)
         facts = {f"{a}->{b}": {"reset_connections": 0} for a, b in links}
         for node, peers in at.items():
-            polled_s = time.monotonic() if node in self._polls.values() else self._polled_s.get(node, 0)
-            counts = await self.ask("reset", node=node, peers=list(peers), polled_s=polled_s)
+            unpolled_s = 0 if node in self._polls.values() else time.monotonic() - self._polled_s.get(node, 0)
+            counts = await self.ask("reset", node=node, peers=list(peers), unpolled_s=unpolled_s)
             facts |= {peers[peer]: {"reset_connections": count} for peer, count in counts.items()}
         return facts
 

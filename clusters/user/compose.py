@@ -1,6 +1,6 @@
 """A user's own Docker Compose file as a cluster: some of its services are the nodes (system/interface.py).
 
-Each run starts a copy of the file (compose_copy.py) and cuts links from outside of the nodes (cuts.py).
+Each run starts a copy of the file (compose_copy.py) and harms links from outside of the nodes (sidecar.py).
 """
 
 from __future__ import annotations
@@ -11,26 +11,26 @@ import os
 import socket
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from ipaddress import ip_address, ip_interface
 from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.container import compose_command, compose_copy
+from crosswind.clusters.container.addresses import addresses_of, end_of, machine_of
 from crosswind.clusters.container.compose_copy import Member
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S, Containers
 from crosswind.clusters.container.engine import SERVICE_LABEL, Condition, Engine
 from crosswind.clusters.container.leftovers import free_slot
-from crosswind.clusters.container.sidecar import Side, image, service
+from crosswind.clusters.container.sidecar import exec_command, image, service, start_shaper
 from crosswind.clusters.disks.of_nodes import Disks, HasDisks
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
-from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.slots import Slot
 from crosswind.clusters.machine.supervisor_client import Supervision
-from crosswind.clusters.netns.container_links import ContainerLinks
-from crosswind.clusters.netns.cuts import Place
-from crosswind.clusters.proxies.links import CutKind
+from crosswind.clusters.netns.ends import CLIENTS
+from crosswind.clusters.netns.network import BETWEEN_NODES, HasNetwork
 from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.layout import Layout
 from crosswind.system.interface import Address, Node
@@ -44,7 +44,7 @@ NOWHERE = "127.0.0.1:1"
 
 @dataclass
 class _Project:
-    """A running cluster: its containers, and the faults between them.
+    """A running cluster: its containers.
 
     names:     {node: its container}
     members:   {node: service and number}
@@ -53,24 +53,24 @@ class _Project:
 
     engine: Engine
     slot: Slot
-    links: ContainerLinks
     containers: Containers
     names: dict[str, str]
     members: dict[str, Member] = field(default_factory=dict)
     followers: dict[str, list[str]] = field(default_factory=dict)
+    failures: asyncio.Queue[ClusterError] = field(default_factory=asyncio.Queue)
     supervision: Supervision | None = None
 
 
-class ComposeCluster(Described, HasDisks):
+class ComposeCluster(HasNetwork, Described, HasDisks):
     """The containers of a user's Compose file. Verbs and facts are as nemesis/nemesis.py has them.
 
-    Clients run on this machine and reach every node at all times.
+    Clients run on this machine and are never cut off.
     disks: whether the nodes' volumes are on disks that can lose power (disks/), for the faults that need it
     """
 
     name = "compose"
     in_containers = True
-    capabilities = frozenset({"cut", "pause", "kill", "delay", "power", "disk", "disk-files"})
+    capabilities = BETWEEN_NODES | {"reset", "lose-reply", "pause", "kill", "power", "disk", "disk-files"}
 
     def __init__(
         self,
@@ -116,9 +116,7 @@ class ComposeCluster(Described, HasDisks):
         slot = await asyncio.to_thread(free_slot, engine)
         names: dict[str, str] = {}
         containers = Containers(engine, names.__getitem__, self._started, _ending)
-        side = f"{slot.project}-{compose_copy.SIDE}-1"
-        links = ContainerLinks((Side(side), Side(side)), self._seed)
-        self._up = up = _Project(engine, slot, links, containers, names)
+        self._up = up = _Project(engine, slot, containers, names)
         self.starts, self.exits = containers.starts, containers.exits
         try:
             up.supervision = await host.watch(self._data_dir, slot=slot, own=True)
@@ -156,6 +154,8 @@ class ComposeCluster(Described, HasDisks):
         file.write_text(json.dumps(copy, indent=2))
         options = ["--env-file", os.devnull, "-p", up.slot.project, "up", "--detach", "--build"]
         await compose_command.run([file], options, {}, UP_WITHIN_S)
+        python = exec_command(f"{up.slot.project}-{compose_copy.SIDE}-1")
+        self._network = await start_shaper(python, self._seed, up.failures.put_nowait)
         await self._find(up)
 
     async def stop(self) -> None:
@@ -165,7 +165,9 @@ class ComposeCluster(Described, HasDisks):
             return
         await self._end_user_code()
         try:
-            await up.links.close()
+            network, self._network = self._network, None
+            if network is not None:
+                await network.close()
             await asyncio.to_thread(up.engine.remove_project, up.slot.project)
         finally:
             if self._disks:
@@ -177,8 +179,15 @@ class ComposeCluster(Described, HasDisks):
 
     async def failure(self) -> ClusterError:
         """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
+        up = self._running("failure")
         # Faults of disks may end nodes.
-        return await (self._disks or self._running("failure").containers).failure()
+        looking = asyncio.create_task((self._disks or up.containers).failure())
+        shaping = asyncio.create_task(up.failures.get())
+        try:
+            return await next(asyncio.as_completed([looking, shaping]))
+        finally:
+            looking.cancel()
+            shaping.cancel()
 
     async def save_logs(self, into: Path) -> None:
         """Copy the nodes' output to into/<node>/stdout.log and stderr.log, and write into/lag.jsonl and
@@ -197,22 +206,16 @@ class ComposeCluster(Described, HasDisks):
     async def still_harmed(self) -> list[str]:
         up = self._running("still_harmed")
         return [
-            *await up.links.still_harmed(),
+            *await self._shaper.still_harmed(),
             *await up.containers.still_frozen(self.nodes),
             *await self.harmed_disks(),
         ]
 
-    async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        return await self._running("cut").links.cut(links)
+    async def _look(self, name: str) -> bool | None:
+        return await self._shaper.poll(name, partial(super()._look, name))
 
-    async def mend(self, links: Sequence[Pair]) -> Facts:
-        return await self._running("mend").links.mend(links)
-
-    async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
-        return await self._running("delay").links.delay(links, extra_ms, jitter_ms)
-
-    async def undelay(self, links: Sequence[Pair]) -> Facts:
-        return await self._running("undelay").links.undelay(links)
+    async def _ready(self, node: Node) -> bool:
+        return bool(await self._shaper.poll(node.name, partial(super()._ready, node)))
 
     # Containers.
 
@@ -279,7 +282,7 @@ class ComposeCluster(Described, HasDisks):
             for facts in await up.engine.containers(up.slot.project):
                 labels = facts["Config"]["Labels"]
                 found[labels[SERVICE_LABEL], int(labels[NUMBER_LABEL])] = facts
-            places = {}
+            ends = {CLIENTS: machine_of(found.values())}
             for node, member in up.members.items():
                 facts = found.pop(member)
                 up.names[node] = _name(facts)
@@ -289,13 +292,12 @@ class ComposeCluster(Described, HasDisks):
                     if other["HostConfig"]["NetworkMode"] == f"container:{facts['Id']}"
                 ]
                 if facts["State"]["Running"]:
-                    places[node] = Place.of(facts)
+                    ends[node] = end_of(facts)
                 addresses = {name: _address(facts, port) for name, port in self.layout.ports[node].items()}
                 self._direct[node] = Node(
                     node, self._data_dir / node, addresses, addresses, role=self.roles[node]
                 )
-            others = [address for facts in found.values() for address in Place.of(facts).addresses.values()]
-            await up.links.move(places, others)
+            await self._shaper.move(ends, addresses_of(found.values()))
 
     def _running(self, verb: str) -> _Project:
         if self._up is None:

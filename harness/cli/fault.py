@@ -18,7 +18,14 @@ BY_S = (0.001, 10.0)
 OF_LINKS = {
     "partition": "cut all traffic between containers",
     "latency": "delay all traffic between containers",
+    "loss": "drop some packets between containers",
+    "duplicate": "deliver some packets between containers twice",
+    "reorder": "let packets between containers overtake others",
+    "rate": "limit the bandwidth between containers",
+    "reset": "reset the TCP connections between containers, once",
+    "lose-reply": "reset connections between containers in place of some replies",
 }
+BY_SHARE = ("loss", "duplicate", "reorder", "lose-reply")
 OF_NODES = {
     "pause": "stop containers or processes, and let them go on",
     "kill": "end them with SIGKILL; containers are started again",
@@ -34,6 +41,10 @@ class Asked:
     processes: they are processes
     by_ms:     for latency, each way
     for_s:     None: until the command ends
+    amount:    the share of packets or replies; for rate, bytes a second
+    seed:      decides which of them are hit
+    refuse:    a partition tells the sender
+    one_way:   only what the first side sends is harmed
     """
 
     kind: str
@@ -41,6 +52,10 @@ class Asked:
     processes: bool = False
     by_ms: float = 0.0
     for_s: float | None = None
+    amount: float = 0.0
+    seed: int = 0
+    refuse: bool = False
+    one_way: bool = False
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -61,9 +76,27 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             which.add_argument("--process", metavar="ID", help="a process, by its id or its program's name")
         if kind == "latency":
             verb.add_argument("--by", type=duration_s, required=True, metavar="TIME", help="each way: 100ms")
-        verb.add_argument(
-            "--for", type=duration_s, dest="for_s", metavar="TIME", help="such as 10s; default: until Ctrl-C"
-        )
+        if kind == "partition":
+            verb.add_argument(
+                "--refuse", action="store_true", help="refuse traffic, instead of dropping it silently"
+            )
+        if kind in BY_SHARE:
+            verb.add_argument("--share", type=float, default=0.2, help="from 0.001 to 1; default: 0.2")
+            verb.add_argument("--seed", type=int, default=0, help="decides which are hit; default: 0")
+        if kind == "rate":
+            verb.add_argument("--to", type=int, required=True, metavar="BYTES", help="a second, each way")
+        if kind in OF_LINKS and kind not in ("reset", "lose-reply"):
+            verb.add_argument("--one-way", action="store_true", help="harm only what the first side sends")
+        if kind == "reset":
+            verb.set_defaults(for_s=None)
+        else:
+            verb.add_argument(
+                "--for",
+                type=duration_s,
+                dest="for_s",
+                metavar="TIME",
+                help="such as 10s; default: until Ctrl-C",
+            )
 
 
 def run(options: argparse.Namespace) -> int:
@@ -97,4 +130,10 @@ def _asked(options: argparse.Namespace) -> Asked:
         raise OptionError("--for=0: expected a time such as 10s")
     if process and options.for_s and options.kind != "pause":
         raise OptionError(f"--for: a process does not come back after {options.kind}; leave --for out")
-    return Asked(options.kind, sides, bool(process), by_s * 1e3, options.for_s)
+    if not 0.001 <= words.get("share", 1) <= 1:
+        raise OptionError(f"--share={options.share:g}: expected a number from 0.001 to 1")
+    if not 1 <= words.get("to", 1) <= 10**9:
+        raise OptionError(f"--to={options.to}: expected from 1 to 1000000000 bytes a second")
+    amount = words.get("share", words.get("to", 0.0))
+    more = {name: words[name] for name in ("seed", "refuse", "one_way") if name in words}
+    return Asked(options.kind, sides, bool(process), by_s * 1e3, options.for_s, amount, **more)

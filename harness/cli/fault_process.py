@@ -19,8 +19,8 @@ from crosswind.clusters.container.named_containers import NamedContainers
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.process.named_processes import NamedProcesses
 from crosswind.harness.cli.fault import Asked
-from crosswind.nemesis.evidence import conclude, ended, not_delayed, not_held, still_delayed
-from crosswind.nemesis.nemesis import Evidence, Facts, Link, Step
+from crosswind.harness.cli.fault_links import LinkFault
+from crosswind.nemesis.nemesis import Evidence, Facts, Step
 from crosswind.nemesis.outages import hold_still, let_go, start_again, take_down
 from crosswind.nemesis.targets import Chosen
 
@@ -33,12 +33,7 @@ class Fault:
     def __init__(self, asked: Asked, cluster: NamedContainers | NamedProcesses) -> None:
         self._asked, self._cluster = asked, cluster
         self._step = Step(0, 0.0, asked.kind, "inject", asked.kind)
-        near = len(asked.sides[0])
-        self._links: list[Link] = [
-            link for a in cluster.nodes[:near] for b in cluster.nodes[near:] for link in ((a, b), (b, a))
-        ]
-        self._between = " and ".join(map(", ".join, (cluster.nodes[:near], cluster.nodes[near:])))
-        self._begun = conclude(cluster.nodes, {}, ["the fault failed before it was complete"], "")
+        self._of_links = LinkFault(asked, self._containers) if len(asked.sides) > 1 else None
 
     @property
     def _containers(self) -> NamedContainers:
@@ -47,49 +42,21 @@ class Fault:
         return self._cluster
 
     async def inject(self) -> Evidence:
-        cluster, chosen = self._cluster, Chosen(self._cluster.nodes)
-        match self._asked.kind:
-            case "partition":
-                self._begun = self._held(await self._containers.links.cut(self._links))
-            case "latency":
-                by_ms = self._asked.by_ms
-                facts = await self._containers.links.delay(self._links, by_ms, 0.0)
-                proof = f"latency: {by_ms:g} ms more each way between {self._between}"
-                complaints = not_delayed(facts, self._links, by_ms, [])
-                self._begun = conclude(cluster.nodes, {"delayed": facts}, complaints, proof)
-            case "pause":
-                self._begun = await hold_still(cluster, self._step, chosen)
-            case how:
-                end = cluster.kill if how == "kill" else cluster.stop_nodes
-                self._begun = await take_down(cluster, self._step, chosen, ENDS[how], end)
-        return self._begun
+        cluster, chosen, kind = self._cluster, Chosen(self._cluster.nodes), self._asked.kind
+        if self._of_links:
+            return await self._of_links.inject()
+        if kind == "pause":
+            return await hold_still(cluster, self._step, chosen)
+        end = cluster.kill if kind == "kill" else cluster.stop_nodes
+        return await take_down(cluster, self._step, chosen, ENDS[kind], end)
 
     async def heal(self) -> Evidence:
         """Return the evidence of the fault and of its end."""
-        cluster, links = self._cluster, self._links
-        match self._asked.kind:
-            case "partition":
-                evidence = self._held(await self._containers.links.mend(links))
-                return ended(evidence, {}, await self._containers.restarted(), "the links work again")
-            case "latency":
-                facts = await self._containers.links.undelay(links)
-                before = self._begun.facts.get("delayed", {})
-                complaints = (
-                    still_delayed(before, facts, links, self._asked.by_ms)
-                    + await self._containers.restarted()
-                )
-                return ended(self._begun, {"undelayed": facts}, complaints, "it has ended")
-            case "pause":
-                return await let_go(cluster, self._step)
-            case how:
-                return await start_again(self._containers, self._step, ENDS[how])
-
-    def _held(self, facts: Facts) -> Evidence:
-        held_bytes = sum(fact["held_bytes"] for fact in facts.values())
-        proof = f"partition: {held_bytes:,} bytes held back between {self._between}"
-        return conclude(
-            self._cluster.nodes, {"links": facts}, not_held(facts, self._links, self._links), proof
-        )
+        if self._of_links:
+            return await self._of_links.heal()
+        if self._asked.kind == "pause":
+            return await let_go(self._cluster, self._step)
+        return await start_again(self._containers, self._step, ENDS[self._asked.kind])
 
 
 async def carry_out(asked: Asked, over: asyncio.StreamReader) -> int:
@@ -98,20 +65,24 @@ async def carry_out(asked: Asked, over: asyncio.StreamReader) -> int:
     over: ends when the fault is to end
     """
     words = [word for side in asked.sides for word in side]
-    cluster = NamedProcesses(words) if asked.processes else NamedContainers(words, links=len(asked.sides) > 1)
+    cluster = (
+        NamedProcesses(words)
+        if asked.processes
+        else NamedContainers(words, links=len(asked.sides) > 1, seed=asked.seed)
+    )
     try:
         await cluster.start()
         if over.at_eof():
             tell("it was to end before it had begun")
             return 1
         fault = Fault(asked, cluster)
-        stays = asked.processes and asked.kind in ENDS
+        stays = asked.kind == "reset" or (asked.processes and asked.kind in ENDS)
         try:
             begun = evidence = await fault.inject()
             say(begun, {})
-            if stays:
+            if stays and asked.processes:
                 tell("whatever has started it must start it again")
-            else:
+            elif not stays:
                 tell("it ends " + (f"in {asked.for_s:g} s, or " if asked.for_s else "") + "with Ctrl-C")
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(asked.for_s):

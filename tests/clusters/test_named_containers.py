@@ -40,7 +40,13 @@ def containers() -> Iterator[None]:
 
 def fault(kind: str, *sides: str, for_s: float = 0.5, by_ms: float = 0) -> int:
     async def test() -> int:
-        asked = Asked(kind, [side.split(",") for side in sides], by_ms=by_ms, for_s=for_s)
+        asked = Asked(
+            kind,
+            [side.split(",") for side in sides],
+            by_ms=by_ms,
+            for_s=for_s,
+            amount=500 if kind == "rate" else 0.5,
+        )
         return await carry_out(asked, asyncio.StreamReader())
 
     return asyncio.run(test())
@@ -56,6 +62,8 @@ def answers(a: str, b: str) -> bool:
     [
         ("partition", (A, f"{B},{C}"), f"bytes held back between {A} and {B}, {C}; the links work again"),
         ("latency", (A, B), f"50 ms more each way between {A} and {B}; it has ended"),
+        ("loss", (A, B), f"packets dropped between {A} and {B} (seed 0); it has ended"),
+        ("rate", (A, B), f"packets queued between {A} and {B}; it has ended"),
         ("pause", (B,), f"paused: {B}; resumed"),
         ("kill", (C,), f"killed: {C}; started again"),
     ],
@@ -82,7 +90,7 @@ def test_a_cut_ends_with_its_command_and_is_the_only_one_there() -> None:
     words = ["fault", "partition", "--between", A, B]
     with subprocess.Popen([sys.executable, "-m", "crosswind.harness.cli", *words]) as command:
         until(lambda: not answers(A, B))
-        with pytest.raises(ClusterError, match="or another fault: neither may be lost"):
+        with pytest.raises(ClusterError, match="has another fault of links"):
             fault("partition", A, C)
         assert not answers(A, B), "the other one has not healed it"
         command.send_signal(signal.SIGKILL)

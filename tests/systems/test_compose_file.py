@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import json
 from ipaddress import IPv4Address
 from pathlib import Path
 
 import pytest
 
 from crosswind.checkers.verdict import Validity
+from crosswind.clusters.container.addresses import end_of
+from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.user.compose import ComposeCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
+from tests.clusters.docker_lab import docker
 
 pytestmark = [pytest.mark.docker(images=False), pytest.mark.usefixtures("etcd_image")]
 HERE = Path(__file__).parent / "compose"
@@ -27,6 +31,21 @@ def test_a_run_on_a_users_file(
     plan = Plan("register", nemeses, seed=seed, system=f"{HERE / 'composed.py'}:{system}")
     result = run_plan(plan, tmp_path)
     assert result.validity is expected, [verdict.summary for verdict in result.verdicts]
+
+
+def test_aimed_faults_hit_only_their_role(tmp_path):
+    plan = Plan(
+        "register", ("loss:pair", "kill:etcd3"), 1, system=f"{HERE / 'composed.py'}:WithRoles", time_limit_s=6
+    )
+    result = run_plan(plan, tmp_path)
+    assert result.validity is Validity.YES, [verdict.summary for verdict in result.verdicts]
+    faults = list(result.history.faults())
+    assert {fault.nodes for fault in faults if fault.nemesis == "kill"} == {("etcd3",)}
+    assert {fault.nodes[0] for fault in faults if fault.nemesis == "loss"} <= {"etcd1", "etcd2"}
+    assert {call.completion.node for call in result.history.calls() if call.type == "ok"} == {
+        "etcd1",
+        "etcd2",
+    }
 
 
 class Ways:
@@ -64,6 +83,8 @@ def test_a_cut_closes_every_way_wherever_the_nodes_are(tmp_path: Path) -> None:
             assert delayed["rtt_ms"] >= 100
             assert delayed["delayed_bytes"] == 0, "these nodes do not talk, and pings do not count"
             assert (await cluster.undelay([("a", "c")]))["a->c"]["rtt_ms"] < 100
+            docker("kill", f"{cluster._up.slot.project}-{SIDE}-1")
+            assert "shapes packets" in str(await asyncio.wait_for(cluster.failure(), 60))
         finally:
             await cluster.stop()
 
@@ -74,22 +95,25 @@ def homes(cluster: ComposeCluster) -> dict[str, IPv4Address]:
     return {node: IPv4Address(cluster._direct[node].address["client"].host) for node in ("a", "b")}
 
 
+def end(cluster, node):
+    return end_of(json.loads(docker("inspect", cluster._up.names[node]))[0])
+
+
 def ways_to(cluster: ComposeCluster, node: str) -> list[tuple[str, int]]:
     """Return the addresses at which a node can be reached: its own, and those of ports that it publishes."""
-    assert cluster._up is not None
-    place = cluster._up.links.cuts._places[node]
-    gateways = {
-        address.rpartition(".")[0] + ".1" for (_, ipv6), address in place.addresses.items() if not ipv6
-    }
-    return [(address, 2379) for address in place.addresses.values()] + [
+    place = end(cluster, node)
+    gateways = {address.rpartition(".")[0] + ".1" for address in place.addresses if "." in address}
+    return [(address, 2379) for address in place.addresses] + [
         (gateway, port) for gateway in gateways for _, port, ipv6 in place.published if not ipv6
     ]
 
 
 async def open_ways(cluster: ComposeCluster, source: str, destination: str) -> list[str]:
     """Return the addresses at which one node can open a connection to another one."""
-    assert cluster._up is not None
-    pid = cluster._up.links.cuts._places[source].pid
-    connect = "nsenter -t {} -n timeout 1 bash -c ': </dev/tcp/{}/{}' </dev/null 2>/dev/null && echo {} &\n"
-    commands = (connect.format(pid, host, port, host) for host, port in ways_to(cluster, destination))
-    return sorted((await cluster._up.links.sides[0].run("".join(commands) + "wait")).split())
+    namespace = end(cluster, source).namespace
+    connect = "nsenter --net={} timeout 1 bash -c ': </dev/tcp/{}/{}' </dev/null 2>/dev/null && echo {} &\n"
+    commands = (connect.format(namespace, host, port, host) for host, port in ways_to(cluster, destination))
+    side = f"{cluster._up.slot.project}-{SIDE}-1"
+    return sorted(
+        (await asyncio.to_thread(docker, "exec", side, "sh", "-c", "".join(commands) + "wait")).split()
+    )

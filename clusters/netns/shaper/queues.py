@@ -57,7 +57,10 @@ class Packet:
 
     def repeat(self, headers: Headers) -> bool:
         """Deliver a copy; return whether that was possible."""
-        return self.size == len(self.data) and self._queues.inject(self.data, headers.destination)
+        is_unicast = headers.destination in self._queues.addresses  # a broadcast would reach other links too
+        return (
+            is_unicast and self.size == len(self.data) and self._queues.inject(self.data, headers.destination)
+        )
 
     def reset(self, headers: Headers) -> None:
         """Give both ends of its TCP connection a reset in its place."""
@@ -77,11 +80,10 @@ class Queues:
         for option in (socket.SO_RCVBUF, SO_RCVBUFFORCE):
             with contextlib.suppress(PermissionError):
                 self._channel.setsockopt(socket.SOL_SOCKET, option, BUFFER_BYTES)
+        self.addresses = addresses
         self._senders = {
-            address: namespace.raw_socket(
-                socket.AF_INET6 if ":" in address else socket.AF_INET, socket.IPPROTO_RAW
-            )
-            for address in addresses
+            ipv6: namespace.raw_socket(socket.AF_INET6 if ipv6 else socket.AF_INET, socket.IPPROTO_RAW)
+            for ipv6 in {":" in address for address in addresses}
         }
         self._takers: dict[bytes, Callable[[Packet], None]] = {}
         asyncio.get_running_loop().add_reader(self._channel, self.read)
@@ -123,9 +125,9 @@ class Queues:
             self._channel.send(header + attributes)
 
     def inject(self, data: bytes, destination: str) -> bool:
-        """Deliver a packet if it is for this end alone; a broadcast would reach other links too."""
+        """Send a packet from this end; return whether the kernel took it."""
         try:
-            return bool(self._senders[destination].sendto(data, (destination, 0)))
+            return bool(self._senders[":" in destination].sendto(data, (destination, 0)))
         except (KeyError, OSError):
             return False
 

@@ -49,15 +49,24 @@ def rules_for(
     What is sent to a published port arrives from the machine's address, so only the sender can tell its link.
     containers: the addresses of all containers, whose own ports may have the same numbers
     """
-    direct = [Rule("input", address, queue) for queue, end in incoming.items() for address in end.addresses]
-    published = [
-        Rule(chain, (protocol, port, ipv6), queue)
+    ways = [
+        (chain, queue, end)
         for chain, ends in (("input", incoming), ("output", outgoing))
         for queue, end in ends.items()
+    ]
+    direct = [
+        Rule("input", at, queue) for queue, end in incoming.items() if end.namespace for at in end.addresses
+    ]
+    published = [
+        Rule(chain, (protocol, port, ipv6), queue)
+        for chain, queue, end in ways
         for protocol, port, ipv6 in end.published
     ]
     passing = [Rule(chain, address, None) for address in sorted(containers) for chain in HOOKS if published]
-    return direct + passing + published
+    outside = [
+        Rule(chain, at, queue) for chain, queue, end in ways if not end.namespace for at in end.addresses
+    ]
+    return direct + passing + published + outside
 
 
 class Table:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Iterable
 from typing import Any
 
@@ -56,16 +55,17 @@ class Shaper:
 
     def __init__(self) -> None:
         self._seed, self._delay_s = 0, 0.0
-        self._ends: dict[str, _Entered] = {}
+        self._places: dict[str, End] = {}
+        self._ends: dict[str, _Entered] = {}  # those with a namespace
         self._links: dict[tuple[str, str], Link] = {}
         self._queues: dict[str, int] = {}  # {end: the queue for packets from it}; the next is for those to it
-        self._addresses: list[str] = []
+        self._addresses: set[str] = set()
 
     async def configure(self, seed: int, delay_ms: float) -> None:
         self._seed, self._delay_s = seed, delay_ms / 1e3
 
     async def move(self, ends: dict[str, dict[str, Any]], others: list[str]) -> None:
-        now = {name: End(**end) for name, end in ends.items()}
+        self._places = now = {name: End(**end) for name, end in ends.items()}
         for name in [name for name, entered in self._ends.items() if entered.end != now.get(name)]:
             self._ends.pop(name).close()
         for name in [name for name in now if name not in self._ends]:
@@ -74,7 +74,7 @@ class Shaper:
                 self._enter(name, now[name])
             except OSError as error:
                 raise ClusterError(f"cannot shape the packets of {name}: {error}; {NEEDS}") from None
-        self._addresses = [*others, *(address for end in now.values() for address in end.addresses)]
+        self._addresses = {*others, *(at for end in now.values() if end.namespace for at in end.addresses)}
         self._apply(self._ends)
 
     async def harm(self, links: Pairs, faults: dict[str, Any]) -> None:
@@ -93,12 +93,12 @@ class Shaper:
     async def harmed(self) -> dict[str, list[str]]:
         return {f"{a}->{b}": list(link.faults) for (a, b), link in self._links.items() if link.faults}
 
-    async def reset(self, node: str, peers: list[str], polled_s: float) -> dict[str, int]:
+    async def reset(self, node: str, peers: list[str], unpolled_s: float) -> dict[str, int]:
         """Reset a node's connections; return how many with each peer. Those of the clients count only if they were
-        used after the harness' last poll, since the others may be its own."""
+        used in the time since the harness' last poll, since the others may be its own."""
         counts = dict.fromkeys(peers, 0)
-        names = {at: peer for peer in peers if peer in self._ends for at in self._ends[peer].end.addresses}
-        unpolled_ms = 1e3 * (time.monotonic() - polled_s) - TICK_MS
+        names = {at: peer for peer in peers if peer in self._places for at in self._places[peer].addresses}
+        unpolled_ms = 1e3 * unpolled_s - TICK_MS
         for address, idle_ms in self._ends[node].connections.reset(names) if node in self._ends else ():
             counts[names[address]] += names[address] != CLIENTS or idle_ms < unpolled_ms
         return counts
@@ -120,6 +120,8 @@ class Shaper:
         return None
 
     def _enter(self, name: str, end: End) -> None:
+        if not end.namespace:
+            return
         try:
             namespace = Namespace(end)
         except (FileNotFoundError, ProcessLookupError):
@@ -145,12 +147,12 @@ class Shaper:
             here = self._ends[name]
             incoming: dict[int, End] = {}
             outgoing: dict[int, End] = {}
-            for peer, there in self._ends.items():
+            for peer, there in self._places.items():
                 ways = [(self._link(peer, name), self._queues[peer], incoming)]
-                if there.end.published:
+                if there.published or not there.namespace:
                     ways.append((self._link(name, peer), self._queues[peer] + 1, outgoing))
                 for link, queue, queued in ways:
                     if link.is_queued and peer != name:
                         here.queues.listen(queue, link.take, exact=not EXACT.isdisjoint(link.faults))
-                        queued[queue] = there.end
+                        queued[queue] = there
             here.table.replace(rules_for(incoming, outgoing, self._addresses))

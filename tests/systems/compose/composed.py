@@ -12,6 +12,14 @@ class Etcd:
     Client = etcd.Etcd.Client
 
 
+class WithRoles(Etcd):
+    """Two services are one role, which serves the clients. The third is a role by itself."""
+
+    roles = {"pair": ("etcd1", "etcd2")}
+    ports = {"pair": {"client": 2379}, "etcd3": {"client": 2379, "peer": 2380}}
+    clients = "pair"
+
+
 class Serializable(Etcd):
     """Reads are answered by the node that was asked, without a majority."""
 
