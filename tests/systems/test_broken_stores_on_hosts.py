@@ -3,12 +3,39 @@
 import pytest
 
 from crosswind.checkers.verdict import Validity
-from tests.systems.test_broken_stores import AROUND, BROKEN, STALE, name, run
+from tests.systems.stores import described, on_hosts
+from tests.systems.test_broken_stores import (
+    AROUND,
+    BROKEN,
+    CUT,
+    FIRST,
+    LOST,
+    STALE,
+    UNEXPECTED,
+    Scene,
+    name,
+    run,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("hosts")]
 
+LOSS = Scene("set", "loss", "one", FIRST | {"loss": 0.4})
+DUPLICATE = Scene("set", "duplicate", "all", FIRST | {"duplicate": 0.5})
+REORDER = Scene("register", "reorder", "all", FIRST | {"reorder": 0.5})
+RATE = Scene("set", "rate", "all", FIRST | {"rate_bytes_s": 500})
+REFUSED = Scene("register", "partition", "refused", CUT)
+NO_ANSWERS = Scene("set", "partition", "one-way-clients", CUT | {"cannot": "speak"})
+SPLITS = [Scene("set", "partition", target, CUT, nodes=5) for target in ("halves", "bridge", "ring")]
+
 # (scene, correct store, broken store, its anomaly)
 ONLY_ON_HOSTS = [
+    (LOSS, on_hosts.Datagrams, on_hosts.TrustsDelivery, LOST),
+    (DUPLICATE, on_hosts.Datagrams, on_hosts.AppliesTwice, {"duplicate-element"}),
+    (REORDER, on_hosts.Datagrams, on_hosts.TrustsOrder, STALE | {"never-written"}),
+    (RATE, on_hosts.Datagrams, on_hosts.LateMeansFailed, UNEXPECTED),
+    (REFUSED, described.Quorum, described.GoesOnAlone, STALE),
+    (NO_ANSWERS, described.Quorum, on_hosts.SilenceMeansFailed, UNEXPECTED),
+    *((scene, on_hosts.Datagrams, on_hosts.TrustsDelivery, LOST) for scene in SPLITS),
     *((*row[:3], STALE) for row in AROUND),
 ]
 ROWS = BROKEN + ONLY_ON_HOSTS

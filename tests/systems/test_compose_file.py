@@ -15,6 +15,7 @@ from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.user.compose import ComposeCluster
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import run_plan
+from crosswind.reports import record
 from tests.clusters.docker_lab import docker
 
 pytestmark = [pytest.mark.docker(images=False), pytest.mark.usefixtures("etcd_image")]
@@ -39,10 +40,11 @@ def test_aimed_faults_hit_only_their_role(tmp_path):
     )
     result = run_plan(plan, tmp_path)
     assert result.validity is Validity.YES, [verdict.summary for verdict in result.verdicts]
-    faults = list(result.history.faults())
+    history = record.load(result.directory).history
+    faults = list(history.faults())
     assert {fault.nodes for fault in faults if fault.nemesis == "kill"} == {("etcd3",)}
     assert {fault.nodes[0] for fault in faults if fault.nemesis == "loss"} <= {"etcd1", "etcd2"}
-    assert {call.completion.node for call in result.history.calls() if call.type == "ok"} == {
+    assert {call.completion.node for call in history.calls() if call.type == "ok"} == {
         "etcd1",
         "etcd2",
     }
