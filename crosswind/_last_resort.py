@@ -2,6 +2,8 @@
 
 The wheel installs this file as `_crosswind_last_resort`, and _last_resort.pth loads it at each start of Python.
 So it imports nothing until one of the two names is asked for.
+
+PYTEST_DONT_REWRITE: without this word, each start of pytest warns that the module is imported already.
 """
 
 import sys

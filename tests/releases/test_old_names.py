@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from pkgutil import resolve_name
 
@@ -71,7 +72,7 @@ def test_python_m_runs_a_moved_module(tmp_path, monkeypatch):
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/absent")
     command = [sys.executable, "-m", "crosswind.clusters.leftovers"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "no Docker engine answers" in done.stdout + done.stderr
+    assert ("no Docker engine answers" if find_spec("docker") else "needs the package docker") in done.stderr
 
 
 def test_sweep_accepts_compiled(capsys):

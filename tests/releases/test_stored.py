@@ -79,7 +79,8 @@ def test_a_node_starts_on_old_data(stored, release):
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_generated_test_fails_until_the_bug_is_gone(stored, release, pytester):
     text = (stored / release / "test_generated.py").read_text()
-    pytester.makepyfile(test_bug=text, test_fixed=text.replace('"mutant": "local-reads"', '"mutant": null'))
+    fixed = text.replace('"mutant": "local-reads"', '"mutant": null').replace("(SCHEDULE)", "(SCHEDULE, 2)")
+    pytester.makepyfile(test_bug=text, test_fixed=fixed)
     result = pytester.runpytest_subprocess()
-    result.assert_outcomes(failed=1, passed=1)
+    result.assert_outcomes(failed=1, passed=1, warnings=0)
     result.stdout.fnmatch_lines(["E*AssertionError*answers a read*", "FAILED test_bug.py*"])
