@@ -5,10 +5,15 @@ from functools import cache
 
 import pytest
 
+from crosswind.checkers import compiled
+from crosswind.checkers.linear import search
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from tests.required import lacking
+
+# Read before the tests are collected: importing the benchmarks sets both to 0.
+COMPILE_AFTER = compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -25,9 +30,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Tests marked `docker` are skipped where they cannot run, or fail where they must. Those marked
     `docker(images=False)` do not need the images of `make build`."""
+    choose_kernels(item)
     marker = item.get_closest_marker("docker")
     if marker is not None and (missing := missing_docker(**marker.kwargs)) is not None:
         lacking("docker", "Docker", missing)
+
+
+def choose_kernels(item: pytest.Item) -> None:
+    """Compile kernels at once for the slow tests of checkers. Other tests compile only where a user's run would."""
+    at_once = item.get_closest_marker("slow") and item.path.parent.name in ("checkers", "benchmarks")
+    compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS = (0, 0) if at_once else COMPILE_AFTER
 
 
 @cache
