@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-checkers bench-sim bench-shrink bench-failover bench-long-life test test-rest test-long test-all lint proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-checkers bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -23,7 +23,7 @@ $(VENV)/.run: pyproject.toml constraints.txt scripts/setup.sh
 	@touch $@
 
 nemesis: $(VENV)/.run ## run the default matrix of workloads and faults on a local cluster
-	$(BIN)/pytest -m nemesis
+	$(BIN)/pytest -m nemesis -n 2
 
 nemesis-docker: setup ## one workload under the same faults in containers (needs a Docker engine: make engine build)
 	$(BIN)/pytest --cluster=docker --workload=append --nemesis=partition --nemesis=pause --nemesis=kill --nemesis=latency
@@ -49,13 +49,28 @@ bench-long-life: setup ## measure how a node starts after 25 million writes (hal
 test: setup ## run the quick tests: two minutes, no Docker, browser or compiler
 	$(BIN)/pytest
 
-test-rest: setup
-	$(BIN)/pytest -n 2 --dist=loadfile -m "systems and not long" tests/systems
-	$(BIN)/pytest -n 0 -m "docker and not long" tests/clusters tests/compose tests/systems
-	$(BIN)/pytest -n 2 -m "(slow or browser) and not docker and not systems and not long"
+SLOW := -m "(slow or browser or systems) and not docker and not long"
+
+test-rest: test-systems test-docker test-cpu test-slow
+
+# Runs of real systems mostly wait, so there are more of them at a time than cores.
+test-systems: setup
+	$(BIN)/pytest -n 3 $(SLOW) tests/systems
+
+test-docker: setup
+	$(BIN)/pytest -n 0 -m "docker and not long"
+
+# These only compute. In one process, each kernel is compiled once.
+CPU_TESTS := tests/checkers tests/nemesis tests/raft tests/simulation
+
+test-cpu: setup
+	$(BIN)/pytest -n 0 $(SLOW) $(CPU_TESTS)
+
+test-slow: setup
+	$(BIN)/pytest -n 2 $(SLOW) $(addprefix --ignore=,tests/systems $(CPU_TESTS))
 
 test-long: setup
-	$(BIN)/pytest -n 0 -m long tests/clusters tests/systems
+	$(BIN)/pytest -n 0 -m long
 
 test-all: test test-rest test-long ## run all tests; those that need Docker or a browser are skipped without one
 

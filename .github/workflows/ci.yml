@@ -1,22 +1,37 @@
-# Runs the same gate as everywhere else: .ci/run
 name: ci
 on:
   push:
     branches: [main]
   pull_request:
+permissions:
+  contents: read
 jobs:
+  # The same gate as everywhere else.
   gate:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-python@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - name: Let ordinary users make namespaces
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # As root: it installs packages and tests network namespaces.
-      - run: sudo --preserve-env=CI env "PATH=$PATH" bash .ci/run
+      - run: sudo env "PATH=$PATH" bash .ci/run
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: runs
           path: reports/runs
+
+  # The README's commands, as an ordinary user and with a newer Python.
+  user:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.13"
+      - run: make test nemesis
