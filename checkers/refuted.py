@@ -48,7 +48,13 @@ def _during(calls: Sequence[Call], fault: FaultWindow, faults: Sequence[FaultWin
     """Return the calls that began and finished during the fault, before another fault could start its nodes anew."""
     until_ns = fault.heal_ns or math.inf
     for other in faults:
-        restarts = other is not fault and other.nemesis not in (*ONLY_LINKS, "pause", "clock")
+        restarts = other is not fault and other.nemesis not in (
+            *ONLY_LINKS,
+            "reset",
+            "lose-reply",
+            "pause",
+            "clock",
+        )
         if (
             restarts
             and set(other.nodes) & set(fault.nodes)

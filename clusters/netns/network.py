@@ -50,6 +50,7 @@ class Network:
 
     def __init__(self, process: asyncio.subprocess.Process, ended: Callable[[ClusterError], None]) -> None:
         self.pid = process.pid
+        self.seen_within_s = SEEN_WITHIN_S  # 0 for callers that cause traffic only after a fault has begun
         self._ended = ended
         self._watching: asyncio.Task[None] | None = None
         self._pipe = Pipe(process, "the process that shapes packets", ended=self._fail)
@@ -149,9 +150,9 @@ class Network:
         return facts
 
     async def proven(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> Facts:
-        """Begin faults; return their counts once each has hit a packet, or after SEEN_WITHIN_S."""
+        """Begin faults; return their counts once each has hit a packet, or after seen_within_s."""
         await self.harm(links, faults)
-        deadline_s = time.monotonic() + SEEN_WITHIN_S
+        deadline_s = time.monotonic() + self.seen_within_s
         while True:
             facts = await self.counts(links, faults)
             seen = all(any(counts[PROOFS[fault]] for counts in facts.values()) for fault in faults)

@@ -12,7 +12,6 @@ import pytest
 from pyroute2 import IPRoute
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.netns import network
 from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.network import HasNetwork, Network
 from crosswind.clusters.netns.shaper.connections import LISTENERS_FRESH_S
@@ -65,6 +64,7 @@ class Lab(HasNetwork, contextlib.AsyncExitStack):
     async def start(self, hosts, seed=1):
         self.hosts, self.failed = hosts, asyncio.Queue()
         self.net = self._network = await Network.start(seed, ended=self.failed.put_nowait)
+        self.net.seen_within_s = 0
         self.push_async_callback(self.net.close)
         await self.net.move({name: host.end for name, host in hosts.items()})
 
@@ -104,8 +104,7 @@ def in_lab(test):
             await lab.start(hosts)
             await test(lab)
 
-    def wrapped(hosts, monkeypatch):
-        monkeypatch.setattr(network, "SEEN_WITHIN_S", 0)
+    def wrapped(hosts):
         asyncio.run(run(hosts))
 
     return wrapped

@@ -75,11 +75,11 @@ class Table:
     def __init__(self, namespace: Namespace) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
         self._channel.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2**22)
-        self._commit(_table())
+        commit(self._channel, _table())
         # Kernels have nft_queue, or iptables' NFQUEUE, or both.
         for self._native in (True, False):
             try:
-                self._commit(_encoded(Rule("input", "0.0.0.0", 0), self._native) + _emptied())
+                commit(self._channel, _encoded(Rule("input", "0.0.0.0", 0), self._native) + _emptied())
                 break
             except FileNotFoundError:
                 if not self._native:
@@ -89,30 +89,30 @@ class Table:
     def replace(self, rules: Sequence[Rule]) -> None:
         """Replace all rules in one step."""
         if rules != self._rules:
-            self._commit(_emptied() + b"".join(_encoded(rule, self._native) for rule in rules))
+            commit(self._channel, _emptied() + b"".join(_encoded(rule, self._native) for rule in rules))
             self._rules = rules
 
     def close(self) -> None:
         self._channel.close()
 
-    def _commit(self, changes: bytes) -> None:
-        begin, end = (
-            encode(nfgen_msg(), kind, res_id=NFNL_SUBSYS_NFTABLES) for kind in (BATCH_BEGIN, BATCH_END)
-        )
-        request(self._channel, begin + changes + end)
+
+def commit(channel: socket.socket, changes: bytes) -> None:
+    """Make all changes, or none. Raises OSError."""
+    begin, end = (encode(nfgen_msg(), kind, res_id=NFNL_SUBSYS_NFTABLES) for kind in (BATCH_BEGIN, BATCH_END))
+    request(channel, begin + changes + end)
 
 
 @cache
 def _table() -> bytes:
     """Return the messages that make the table. A packet that leaves a queue goes on with the next chain."""
-    made = _change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
-    marked = _meta("MARK", struct.pack("I", REFUSED_MARK))
-    reset = [*_meta("L4PROTO", bytes([socket.IPPROTO_TCP])), genex("reject", {"type": REJECT_RESET})]
+    made = change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
+    marked = meta("MARK", struct.pack("I", REFUSED_MARK))
+    reset = [*meta("L4PROTO", bytes([socket.IPPROTO_TCP])), genex("reject", {"type": REJECT_RESET})]
     unreachable = [genex("reject", {"type": REJECT_ICMP, "icmp_code": PORT_UNREACHABLE})]
     for chain, number in HOOKS.items():
         for name, priority in ((chain, PRIORITY), (f"refuse-{chain}", PRIORITY + 1)):
             hook = {"attrs": [("NFTA_HOOK_HOOKNUM", number), ("NFTA_HOOK_PRIORITY", priority)]}
-            made += _change(
+            made += change(
                 nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=name, hook=hook, type="filter"
             )
         made += _append(f"refuse-{chain}", marked + reset) + _append(f"refuse-{chain}", marked + unreachable)
@@ -123,8 +123,8 @@ def _table() -> bytes:
 def _emptied() -> bytes:
     """Return the messages that remove the links' rules. Loopback always passes: duplicates arrive there."""
     return b"".join(
-        _change(nft.nft_rule_msg, nft.NFT_MSG_DELRULE, 0, table=TABLE, chain=chain)
-        + _append(chain, _meta(device, LOOPBACK) + verdict(NF_ACCEPT))
+        change(nft.nft_rule_msg, nft.NFT_MSG_DELRULE, 0, table=TABLE, chain=chain)
+        + _append(chain, meta(device, LOOPBACK) + verdict(NF_ACCEPT))
         for chain, device in (("input", "IIF"), ("output", "OIF"))
     )
 
@@ -134,38 +134,38 @@ def _encoded(rule: Rule, native: bool) -> bytes:
     outgoing = rule.chain == "output"  # in all headers, the destination follows the source
     if isinstance(rule.peer, str):
         address, ipv6 = ip_address(rule.peer).packed, ":" in rule.peer
-        match = _field(NETWORK_HEADER, (8 if ipv6 else 12) + outgoing * len(address), address)
+        match = field(NETWORK_HEADER, (8 if ipv6 else 12) + outgoing * len(address), address)
     else:
         protocol, port, ipv6 = rule.peer
-        match = _meta("L4PROTO", bytes([PROTOCOLS[protocol]]))
-        match += _field(TRANSPORT_HEADER, 2 * outgoing, struct.pack("!H", port))
+        match = meta("L4PROTO", bytes([PROTOCOLS[protocol]]))
+        match += field(TRANSPORT_HEADER, 2 * outgoing, struct.pack("!H", port))
     if rule.queue is None:
         action = verdict(NF_ACCEPT)
     elif native:
         action = [genex("queue", {"num": rule.queue})]
     else:
         action = [genex("target", {"name": "NFQUEUE", "rev": 1, "info": struct.pack("HH4x", rule.queue, 1)})]
-    family = _meta("NFPROTO", bytes([socket.AF_INET6 if ipv6 else socket.AF_INET]))
+    family = meta("NFPROTO", bytes([socket.AF_INET6 if ipv6 else socket.AF_INET]))
     return _append(rule.chain, family + match + action)
 
 
-def _change(of: Any, kind: int, how: int, **values: Any) -> bytes:
+def change(of: Any, kind: int, how: int, **values: Any) -> bytes:
     attributes = [(of.name2nla(name), value) for name, value in values.items()]
     return encode(of(), NFNL_SUBSYS_NFTABLES << 8 | kind, how, nfgen_family=NFPROTO_INET, attrs=attributes)
 
 
 def _append(chain: str, expressions: Expressions) -> bytes:
     how = NLM_F_CREATE | NLM_F_APPEND
-    return _change(
+    return change(
         nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=expressions
     )
 
 
-def _meta(key: str, value: bytes) -> Expressions:
+def meta(key: str, value: bytes) -> Expressions:
     return [genex("meta", {"dreg": 1, "key": nft.Meta[f"NFT_META_{key}"]}), _equals(value)]
 
 
-def _field(header: int, offset: int, value: bytes) -> Expressions:
+def field(header: int, offset: int, value: bytes) -> Expressions:
     return [
         genex("payload", {"dreg": 1, "base": header, "offset": offset, "len": len(value)}),
         _equals(value),
