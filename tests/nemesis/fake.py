@@ -45,6 +45,7 @@ class FakeCluster:
         self.roles = dict.fromkeys(nodes, "node")
         self.zones = {"minio": "aws"} | {name: name.split("-")[1] for name in (*nodes, *workers)}
         self.capabilities = frozenset(CAPABILITIES)
+        self.losing: set[Link] = set()
         self.leads: str | None = self.nodes[0]
         self.calls: list[tuple[Any, ...]] = []
         self.pids = {name: 100 + place for place, name in enumerate((*nodes, *workers, *SERVICES))}
@@ -112,6 +113,17 @@ class FakeCluster:
                 "quiet_ms": 120 if passed and (src, dst) not in self.dying else self.cut_ms,
             }
         return facts
+
+    async def reset(self, links):
+        return {f"{a}->{b}": {"reset_connections": 1} for a, b in links}
+
+    async def lose_replies(self, links, share):
+        self.losing.update(links)
+        return {f"{a}->{b}": {"lost_replies": 1} for a, b in links}
+
+    async def keep_replies(self, links):
+        self.losing.difference_update(links)
+        return {f"{a}->{b}": {"lost_replies": 1} for a, b in links}
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
         self.calls.append(("pause", tuple(nodes)))

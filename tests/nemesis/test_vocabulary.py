@@ -50,7 +50,18 @@ def test_every_file_that_holds_one_is_registered() -> None:
 def test_the_issue_s_names_are_there() -> None:
     assert list(NEMESES) == [
         *("none", "partition", "pause", "kill", "stop", "cloud", "latency"),
-        *("loss", "duplicate", "reorder", "corrupt", "rate", "workers", "gateway", "minio"),
+        *(
+            "loss",
+            "duplicate",
+            "reorder",
+            "corrupt",
+            "rate",
+            "lose-reply",
+            "reset",
+            "workers",
+            "gateway",
+            "minio",
+        ),
         *("churn", "trigger", "slow-ack", "deposed", "bare-majority"),
         *("disk", "power-off", "bit-rot", "membership", "clock", "swarm"),
     ]

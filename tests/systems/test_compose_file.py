@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+import crosswind
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.container.addresses import end_of
 from crosswind.clusters.container.compose_copy import SIDE
@@ -119,3 +120,19 @@ async def open_ways(cluster: ComposeCluster, source: str, destination: str) -> l
     return sorted(
         (await asyncio.to_thread(docker, "exec", side, "sh", "-c", "".join(commands) + "wait")).split()
     )
+
+    assert cluster._up is not None
+    pid = cluster._up.links.cuts._places[source].pid
+    connect = "nsenter -t {} -n timeout 1 bash -c ': </dev/tcp/{}/{}' </dev/null 2>/dev/null && echo {} &\n"
+    commands = (connect.format(pid, host, port, host) for host, port in ways_to(cluster, destination))
+    return sorted((await cluster._up.links.sides[0].run("".join(commands) + "wait")).split())
+
+
+def test_a_script_on_a_users_file():
+    with crosswind.start(f"{HERE / 'composed.py'}:Etcd") as app:
+        old = app.leader()
+        with app.partition(old):
+            app.eventually(lambda: app.leader() != old, within_s=60)
+        with app.killed(old) as fault:
+            assert "elected leader" in app.output(old)
+        assert fault.hit == f"killed: {old}; started again"
