@@ -55,7 +55,6 @@ class Injector:
         self.errors: list[str] = []
         self.stuck = False
         self.late_s = 0.0
-        self._counted_until = 0.0  # steps of several nemeses may be late at the same time
         self.left_out: list[int] = []
 
     @property
@@ -102,13 +101,17 @@ class Injector:
 
     async def _operate(self) -> None:
         if self._after_step is not None and not self.stuck:
-            due = now_s() + self._done_within_s
+            due = self._due()
             await self._after_step()
             self._count_delay(due)
 
+    def _due(self) -> float:
+        """Return when work that begins now would have to be done, had no step been late so far."""
+        return now_s() - self.late_s + self._done_within_s
+
     def _count_delay(self, due: float) -> None:
-        self.late_s += max(0.0, now_s() - max(due, self._counted_until))
-        self._counted_until = now_s()
+        """Steps of several nemeses may be late at the same time; the slowest counts."""
+        self.late_s = max(self.late_s, now_s() - due)
 
     async def _sleep_until(self, due: float) -> None:
         while (left_s := due + self.late_s - now_s()) > _CLOCK_TICK_S:
@@ -128,7 +131,7 @@ class Injector:
         if step.action == "inject":
             self._open[step.number] = step
         self._recorder.nemesis("invoke", step.nemesis, said)
-        due = now_s() + self._done_within_s
+        due = self._due()
         failed = None
         try:
             if hindered:

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from crosswind.checkers.history import History
+from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.harness.injector import Harm
 from crosswind.harness.recorder import Recorder
 from crosswind.nemesis import NEMESES
@@ -152,3 +153,15 @@ def test_a_slow_host_leaves_the_clients_time_between_two_faults(monkeypatch: pyt
     first, second = History(ops=recorder.ops).faults()
     assert second.inject_ns - (first.healed_ns or 0) >= at_s * 0.9 * 1e9
     assert work.left_out == []
+
+
+@pytest.mark.parametrize("other_heal_s", [0, 1.5])
+def test_the_gap_after_a_slow_heal_stays_whatever_other_faults_do(other_heal_s):
+    known, clock = {"noted": Noted(), "other": Noted()}, VirtualClock()
+    known["noted"].slow_heal_s, known["other"].slow_heal_s = 12, other_heal_s
+    schedule = [replace(step, at_s=at_s) for step, at_s in zip(steps(*SHORT), (0, 1, 4, 5), strict=True)]
+    schedule += [Step(2, 10, "other", "inject", "one"), Step(2, 11, "other", "heal", "one")]
+    recorder = Recorder(clock.now_ns)
+    clock.run(Harm(schedule, object(), recorder, 20, done_within_s=1, known=known).run())
+    faults = {fault.step: fault for fault in History(ops=recorder.ops).faults()}
+    assert (faults[1].inject_ns - faults[0].healed_ns) / 1e9 == pytest.approx(3 - 1)
