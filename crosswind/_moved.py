@@ -127,6 +127,7 @@ MOVED = {
     "clusters.orchestrator.deployment:free_slot": "clusters.container.leftovers:free_slot",
     "clusters.orchestrator.launch:inherited_environment": "clusters.machine.environment:inherited_environment",
     "clusters.user.base:OPERATION_TIMEOUT_S": "clusters.user.options:TIMEOUT_S",
+    "clusters.user.local:EMPTY": "clusters.user.members:EMPTY",
     "clusters.user.running:COMMAND_TIMEOUT_S": "clusters.user.fault_commands:COMMAND_TIMEOUT_S",
     "clusters.user.running:EFFECT_TIMEOUT_S": "clusters.user.fault_commands:EFFECT_TIMEOUT_S",
     "clusters.user.running:POLL_S": "clusters.user.fault_commands:POLL_S",
