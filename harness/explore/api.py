@@ -11,11 +11,12 @@ import sys
 import time
 import warnings
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.defaults import SESSION, seed_of_test
+from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.explorer import Explorer
 from crosswind.harness.explore.points import Selection
@@ -23,8 +24,8 @@ from crosswind.harness.explore.progress import Progress
 from crosswind.harness.explore.runner import Runner
 from crosswind.harness.explore.scenario import Scenario
 from crosswind.harness.explore.spelling import spell
-from crosswind.harness.network import HOSTS, wanted
-from crosswind.harness.scripted import App
+from crosswind.harness.network import is_local
+from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import system_of
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
 from crosswind.reports.exploration.result import TRIAL_VARIABLE, Exploration
@@ -54,6 +55,7 @@ def explore(
     watch_s: float = 0.5,
     timeout_s: float = 60.0,
     seed: int | None = None,
+    network: str | None = None,
 ) -> Exploration:
     """Run a scenario without faults, then with each fault at each exchange. Raise AssertionError unless it passes.
 
@@ -65,6 +67,7 @@ def explore(
     repeats:    how many exchanges of one name to try, if a run has several
     watch_s:    how long to watch for more exchanges after the scenario has returned
     timeout_s:  how long one run of the scenario may take
+    seed, network: as for `crosswind.start`
     """
     __tracebackhide__ = True
     for name, value in (("watch_s", watch_s), ("timeout_s", timeout_s)):
@@ -73,12 +76,14 @@ def explore(
     try:
         selection = Selection(faults, only, skip, repeats, os.environ.get(TRIAL_VARIABLE, ""))
         calls = Scenario(scenario, timeout_s)
-        described = _with_proxies(system)
+        described = _local(system)
     except PlanError as error:
         raise error.with_traceback(None) from None
     hide = Secrets(described).hide
     spelled = spell(sys._getframe(1), system=system, scenario=scenario)
-    words = ["pytest", SESSION["test"]] if "test" in SESSION else sys.orig_argv
+    words = ["pytest", SESSION["test"]] if "test" in SESSION else [*sys.orig_argv]
+    if SESSION.get("network"):
+        words.append(f"{flag('network')}={SESSION['network']}")
     result = Exploration(
         system=hide(spelled["system"]),
         scenario=hide(spelled["scenario"]),
@@ -87,12 +92,13 @@ def explore(
         seed=seed_of_test() if seed is None else seed,
         allow_gaps=allow_gaps,
     )
+    new_app = partial(start, system, seed=result.seed, network=network)
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     try:
         with (
             contextlib.closing(Progress(result)) as progress,
             contextlib.closing(calls),
-            contextlib.closing(Runner(system, calls, result.seed, watch_s)) as runner,
+            contextlib.closing(Runner(new_app, calls, watch_s)) as runner,
         ):
             Explorer(runner, result, progress).explore(selection)
     finally:
@@ -112,11 +118,9 @@ def explore(
     return result
 
 
-def _with_proxies(system: Any) -> Any:
+def _local(system: Any) -> Any:
     """Return the object that describes the system. Raises PlanError if no proxy can watch its traffic."""
     described = system_of(system, {})
-    if isinstance(described, str) or wanted(described, None) in (None, HOSTS):
-        raise PlanError(
-            'explore needs local roles with network = "proxies"; for a server in a container, use crosswind.External'
-        )
+    if isinstance(described, str) or not is_local(described):
+        raise PlanError("explore needs local roles; for a server in a container, use crosswind.External")
     return described

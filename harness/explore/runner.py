@@ -7,17 +7,15 @@ import re
 import sysconfig
 import time
 import traceback
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.points import Name, name_of
 from crosswind.harness.explore.scenario import Scenario, Stuck, is_connection_error
-from crosswind.harness.network import PROXIES
-from crosswind.harness.scripted import App, Crashed, NoEffect, start
+from crosswind.harness.scripted import App, Crashed, NoEffect
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports import words
 from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
@@ -45,8 +43,8 @@ class FailsWithoutFault(Exception):
 class Runner:
     """Keeps one cluster until a run on it fails, and starts the next when it is needed."""
 
-    def __init__(self, system: Any, scenario: Scenario, seed: int, watch_s: float) -> None:
-        self._system, self._scenario, self._seed, self._watch_s = system, scenario, seed, watch_s
+    def __init__(self, new_app: Callable[[], App], scenario: Scenario, watch_s: float) -> None:
+        self._new_app, self._scenario, self._watch_s = new_app, scenario, watch_s
         self._stack = contextlib.ExitStack()
         self._app: App
         self._running = self._overflowed = False
@@ -60,7 +58,7 @@ class Runner:
     def start(self) -> Trial:
         """Start a fresh cluster and return its first run, which opens connections and loads scripts."""
         self.close()
-        self._app = self._stack.enter_context(start(self._system, seed=self._seed, network=PROXIES))
+        self._app = self._stack.enter_context(self._new_app())
         self._running, self._cursor = True, 0
         self._hide = Secrets(self._app.system).hide
         return self.watch()

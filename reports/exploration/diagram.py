@@ -13,8 +13,8 @@ from crosswind.reports.exploration.result import Message
 from crosswind.reports.svg import element
 
 _ROW, _TOP, _LEFT, _LANE, _HEAD = 28, 62, 150, 340, 150
-# How many exchanges are drawn on each side of the fault, and how many of one name.
-_AROUND, _REPEATS = 40, 3
+# How many exchanges are drawn before the fault and after it, and how many of one name.
+_BEFORE, _AFTER, _REPEATS = 40, 12, 3
 _EFFECTS = {
     "lose-request": "request lost",
     "lose-reply": "reply lost",
@@ -76,8 +76,8 @@ def _chosen(messages: Sequence[Message], hit: set[int]) -> set[int]:
             counts.clear()  # a retry must show
         if counts[name] <= _REPEATS:
             kept.append(exchange)
-    middle = next((n for n, exchange in enumerate(kept) if exchange in hit), _AROUND)
-    return {*kept[max(0, middle - _AROUND) : middle + _AROUND]}
+    middle = next((n for n, exchange in enumerate(kept) if exchange in hit), _BEFORE)
+    return {*kept[max(0, middle - _BEFORE) : middle + _AFTER]}
 
 
 def _arrow(message: Message, lanes: dict[str, int], y: int, asked: bool) -> Markup:

@@ -238,7 +238,7 @@ def test_only_a_broken_connection_counts_as_a_client_error(error, expected):
         ({"faults": "partition"}, "there are: lose-request"),
         ({"faults": []}, "there are: lose-request"),
         ({"only": "("}, "regular expression"),
-        ({"system": type("OnHosts", (Store,), {"network": "hosts"})}, "needs local roles"),
+        ({"system": type("InDocker", (), {"compose": "compose.yaml"})}, "needs local roles"),
         ({"repeats": 0}, "above 0"),
         ({"timeout_s": None}, "above 0"),
         ({"scenario": lambda app: None}, "two arguments"),
