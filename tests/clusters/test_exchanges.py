@@ -72,7 +72,9 @@ TALKS = {
         (pg("P", "\0COPY t FROM STDIN\0\0\0") + execute("") + pg("S"), pg("G", "\0\0\0")),
         (pg("d", "1\n") + pg("c") + pg("S"), done("COPY 1"), "COPY t -> ok"),
         (execute("take") + pg("H"), pg("C", "UPDATE 1\0"), "UPDATE jobs -> ok"),
-        (pg("S"), pg("Z", "I")),
+        (execute("take") + pg("H"), pg("C", "UPDATE 0\0"), "UPDATE jobs -> empty"),
+        (pg("S"), pg("Z", "I"), "sync -> ok"),
+        ((execute("take") + pg("H")) * 2 + pg("S"), pg("E", "\0") + pg("Z", "I"), "UPDATE jobs -> error"),
         (pg("Q", "ALTER ROLE a PASSWORD 'swordfish'\0"), pg("E", "\0") + pg("Z", "I"), "ALTER -> error"),
     ],
     "http": [
