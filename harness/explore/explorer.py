@@ -35,11 +35,10 @@ class Explorer:
                 self._result.left_out.append(f"{missing} trials, since the scenario failed without any fault")
 
     def _survey(self, selection: Selection) -> list[Point]:
-        """Run the scenario twice, since timers add exchanges to one run that the next does not have."""
         self._progress.doing("running the scenario without faults")
         runner, result = self._runner, self._result
         warm_up = runner.start()
-        runs = [runner.watch(), runner.watch()]
+        runs = runner.survey()
         result.baseline = runs[-1]
         points, result.left_out = selection.points([run.messages for run in runs], runner.immortal())
         result.blind_spots = (

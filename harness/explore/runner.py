@@ -7,6 +7,7 @@ import re
 import sysconfig
 import time
 import traceback
+from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ import pytest
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.points import Name, name_of
 from crosswind.harness.explore.scenario import Scenario, Stuck, is_connection_error
-from crosswind.harness.scripted import App, Crashed, NoEffect
+from crosswind.harness.scripted import AT_EXCHANGE, App, Crashed, NoEffect
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports import words
 from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
@@ -54,6 +55,9 @@ class Runner:
         self._zero_s: float | None = None
         # The real label behind each one that is shown, which differs if it holds a secret.
         self._labels: dict[str, str] = {}
+        # The names seen after the scenario had returned, and how often a run has those that it repeats.
+        self._late: set[Name] = set()
+        self._repeated: dict[Name, int] = {}
 
     def start(self) -> Trial:
         """Start a fresh cluster and return its first run, which opens connections and loads scripts."""
@@ -61,7 +65,7 @@ class Runner:
         self._app = self._stack.enter_context(self._new_app())
         self._running, self._cursor = True, 0
         self._hide = Secrets(self._app.system).hide
-        return self.watch()
+        return self._watch()
 
     def close(self) -> None:
         self._running = False
@@ -80,11 +84,20 @@ class Runner:
         too_many = ["a run had more exchanges than the log holds; explore a smaller scenario"]
         return [*self._app.bypasses(), *too_many * self._overflowed]
 
-    def watch(self) -> Trial:
+    def survey(self) -> list[Trial]:
+        """Run the scenario twice, since timers add exchanges to one run that the next does not have."""
+        runs = [self._watch(), self._watch()]
+        first, second = (Counter(map(name_of, run.messages)) for run in runs)
+        self._repeated = {name: first[name] for name in self._late if 1 < first[name] == second[name]}
+        return runs
+
+    def _watch(self) -> Trial:
         """Run the scenario without a fault. Raises FailsWithoutFault."""
         with self._recording(Trial(None)) as trial:
             self._scenario.run(self._app)
+            self._read()
             time.sleep(self._watch_s)
+            self._late = {*map(name_of, self._read())}
             self._calm()
         if trial.error:
             raise FailsWithoutFault(trial)
@@ -98,6 +111,7 @@ class Runner:
         if not {point.source, point.target} <= roles.keys():
             raise PlanError(f"the trial '{point}' names an unknown role; there are: {', '.join(roles)}")
         for _ in range(2):
+            self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
                 self._inject(point, trial, run_again)
             if trial.outcome is not Outcome.NOT_HIT:
@@ -166,6 +180,16 @@ class Runner:
         ]
         return bool(same) and not same[-1].fault
 
+    def _await_stragglers(self, point: Point) -> None:
+        """Wait for the last run's late exchanges of this name, or one of them would take the next run's fault."""
+        name = (point.source, point.target, AT_EXCHANGE[point.fault], point.label)
+        expected, until_s = self._repeated.get(name, 0), time.monotonic() + self._watch_s
+        while time.monotonic() < until_s:
+            if sum(name_of(it) == name and not it.fault for it in self._messages) >= expected:
+                return
+            time.sleep(CALM_S / 5)
+            self._read()
+
     def _calm(self) -> None:
         """Wait until roles have restarted and reconnected, and the last run's exchanges are over. Polls go on."""
         self._app.settle()
@@ -228,7 +252,7 @@ class Runner:
             trial.notes.append("in the next run after the fault")
         if trial.outcome is Outcome.FAIL or trial.point is None:
             self._read()
-            trial.messages = self._messages
+            trial.messages = [*self._messages]
             trial.logs = {name: self._log(name) for name in app.names if name not in app.external}
         if trial.outcome is Outcome.FAIL:
             with contextlib.suppress(Crashed):  # the trial has failed already

@@ -7,6 +7,7 @@ import json
 import shlex
 import shutil
 import socket
+import threading
 import urllib.error
 
 import pytest
@@ -61,7 +62,7 @@ def visit(app, key):
 
 def failure(scenario, faults="lose-reply", system=Store, **options):
     with pytest.raises(ExplorationFailed) as raised:
-        crosswind.explore(system, scenario, faults, watch_s=0.01, **options)
+        crosswind.explore(system, scenario, faults, **{"watch_s": 0.01} | options)
     return raised.value.result
 
 
@@ -143,6 +144,16 @@ def test_a_fault_that_breaks_only_the_next_run_gets_the_blame(culprit, expected)
 
     result = failure(leaves_a_lock)
     assert outcomes(result) == expected and result.failures[0].broke_next_run
+
+
+@real
+def test_a_late_exchange_of_one_run_does_not_take_the_fault_of_the_next():
+    def with_late_statistics(app, key):
+        retried(app, "BLPOP", key, 0.25)
+        assert not retried(app, "INCR", key)
+        threading.Timer(0.2, retried, (app, "INCR", "statistics")).start()
+
+    assert outcomes(failure(with_late_statistics, skip="#", watch_s=1)) == ["ok", "FAIL"]
 
 
 @real
