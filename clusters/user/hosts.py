@@ -27,6 +27,9 @@ class HostsCluster(HasNetwork, SystemCluster):
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], **how: Any) -> None:
         super().__init__(system, seed, nodes, **how | {"clients": True})
+        self._is_scripted = self.traps is not None
+        if not self._parts:  # the replicas of a database keep their connections untouched
+            self.traps = None
         self._switch = Switch()
         self._watching: asyncio.Task[None] | None = None
 
@@ -40,9 +43,15 @@ class HostsCluster(HasNetwork, SystemCluster):
             self._network = await shaper
         await self._network.move(self._switch.ends)
         await self._ask("open_processes")
+        if self._is_scripted:
+            self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
+        if self.traps:
+            ends = {name: asdict(end) for name, end in self._switch.ends.items()}
+            await self._ask("open_relays", ends=ends, ports=dict(self.layout.ports), seed=self._seed)
         said = getattr(self._system, "harmless", ())
         harmless = Harmless([said] if isinstance(said, str) else said, self.layout.ports)
-        self._sockets = UnixSockets(self._switch.unix_tables, self._data_dir, harmless.unix)
+        private = [self._data_dir / name for name in self.nodes]
+        self._sockets = UnixSockets(self._switch.unix_tables, private, harmless.unix)
         self._watching = asyncio.create_task(self._sockets.watch())
         book = {
             name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}

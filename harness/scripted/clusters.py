@@ -63,7 +63,7 @@ def maker(
     backend.check(system)
     check_installed(system)
     host.check_limits()
-    how: dict[str, Any] = {"scripted": True} if backend is SystemCluster else {}
+    how: dict[str, Any] = {"scripted": True} if issubclass(backend, SystemCluster) else {}
     if disks:
         if not hasattr(backend, "check_disks"):
             raise PlanError("a system that runs already keeps its own disks; leave disks=True out")

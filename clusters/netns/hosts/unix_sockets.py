@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 # The shortest pause between two looks, and their largest share of a core.
@@ -21,12 +21,14 @@ class UnixSockets:
     """The sockets that were seen so far.
 
     tables:   {node: a descriptor of /proc/net/unix on its host}
-    private:  the directory that has the nodes' own
+    private:  the directories that only one host sees
     harmless: returns whether the system's class allows a path
     seen:     {path: a sentence with the remedy}
     """
 
-    def __init__(self, tables: Mapping[str, int], private: Path, harmless: Callable[[str], bool]) -> None:
+    def __init__(
+        self, tables: Mapping[str, int], private: Sequence[Path], harmless: Callable[[str], bool]
+    ) -> None:
         self._tables, self._private, self._harmless = tables, private, harmless
         self.seen: dict[str, str] = {}
 
@@ -49,7 +51,7 @@ class UnixSockets:
     def _note(self, path: str, what: str) -> None:
         if (
             Path(path).is_socket()
-            and not Path(path).is_relative_to(self._private)
+            and not any(map(Path(path).is_relative_to, self._private))
             and not self._harmless(path)
         ):
             self.seen[path] = (

@@ -1,0 +1,83 @@
+"""Taps (proxies/taps.py) for nodes on hosts, so that scripts can name and hit single exchanges there too.
+
+A relay listens on the server's own host. The connection between the hosts stays real, and packet faults act on it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Mapping
+from random import Random
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import namespaces
+from crosswind.clusters.machine.addresses import Address, listen
+from crosswind.clusters.machine.host import accept
+from crosswind.clusters.netns.ends import End
+from crosswind.clusters.netns.hosts.redirects import redirect
+from crosswind.clusters.proxies.links import Link
+from crosswind.clusters.proxies.listeners import Ports
+from crosswind.clusters.proxies.proxy import Connection, prepare
+from crosswind.clusters.proxies.taps import Tap, Taps
+
+# Above the ports that the kernel hands out, and unusual for servers.
+RELAY_PORTS = range(64_100, 65_000)
+
+
+class Relays:
+    """The relays of all ports. They move this thread from host to host, and last as long as its event loop."""
+
+    def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps) -> None:
+        self._ends, self._taps = ends, taps
+        self._callers = {end.addresses[0]: name for name, end in ends.items()}
+        self._connections: set[Connection] = set()
+        try:
+            for node, of in ports.items():
+                self._open(node, set(of.values()))
+        except OSError as error:
+            raise ClusterError(
+                f"exchanges between hosts cannot be watched ({error}); use the proxies, or try"
+                " `sudo modprobe -a nft_chain_nat nft_nat nft_redir nft_socket`"
+            ) from None
+
+    def _open(self, node: str, ports: set[int]) -> None:
+        namespaces.join(self._ends[node].namespace)
+        host = self._ends[node].addresses[0]
+        relays = dict(zip(ports, (port for port in RELAY_PORTS if port not in ports), strict=False))
+        for port, relay in relays.items():
+            listener = listen((host, relay))
+            asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, (host, port))
+        if relays:
+            redirect(relays, {_stand_in(caller): caller for caller in self._callers})
+
+    def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
+        if (caller := accept(listener)) is None:
+            return
+        try:
+            address = caller.getpeername()[0]
+        except OSError:  # it was reset
+            caller.close()
+            return
+        prepare(caller)
+        pair = self._callers.get(address, address), node
+        link = Link(*pair, 0.0, Random(0), http2=False)
+        connection = _OnHost(
+            caller, server, link, link, self._connections.discard, source_host=_stand_in(address)
+        )
+        connection.namespace = self._ends[node].namespace
+        connection.tap(Tap(self._taps, pair, connection.reset))
+        self._connections.add(connection)
+
+
+class _OnHost(Connection):
+    namespace: str
+
+    async def _connect(self) -> None:
+        namespaces.join(self.namespace)  # the socket is made before any other task runs
+        await super()._connect()
+
+
+def _stand_in(caller: str) -> str:
+    """Return the loopback address from which a relay dials for a caller."""
+    return f"127.{caller.partition('.')[2]}"
