@@ -14,7 +14,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.addresses import Address, listen
 from crosswind.clusters.machine.host import accept
-from crosswind.clusters.netns.ends import End
+from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.hosts.redirects import redirect
 from crosswind.clusters.proxies.links import Link
 from crosswind.clusters.proxies.listeners import Ports
@@ -26,20 +26,34 @@ RELAY_PORTS = range(64_100, 65_000)
 
 
 class Relays:
-    """The relays of all ports. They move this thread from host to host, and last as long as its event loop."""
+    """The relays of all ports. They move this thread from host to host, and last as long as its event loop.
 
-    def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps) -> None:
+    taps:   None leaves the connections between hosts alone
+    direct: {node: {port's name: an address on the clients' loopback that leads to it past all faults}}
+    """
+
+    def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps | None) -> None:
         self._ends, self._taps = ends, taps
         self._callers = {end.addresses[0]: name for name, end in ends.items()}
         self._connections: set[Connection] = set()
+        self.direct = {
+            node: {name: self._open_direct(node, port) for name, port in of.items()}
+            for node, of in ports.items()
+        }
         try:
-            for node, of in ports.items():
+            for node, of in ports.items() if taps else ():
                 self._open(node, set(of.values()))
         except OSError as error:
             raise ClusterError(
                 f"exchanges between hosts cannot be watched ({error}); use the proxies, or try"
                 " `sudo modprobe -a nft_chain_nat nft_nat nft_redir nft_socket`"
             ) from None
+
+    def _open_direct(self, node: str, port: int) -> str:
+        namespaces.join(self._ends[CLIENTS].namespace)
+        listener, server = listen(("127.0.0.1", 0)), (self._ends[node].addresses[0], port)
+        asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, server)
+        return f"127.0.0.1:{listener.getsockname()[1]}"
 
     def _open(self, node: str, ports: set[int]) -> None:
         namespaces.join(self._ends[node].namespace)
@@ -66,7 +80,8 @@ class Relays:
             caller, server, link, link, self._connections.discard, source_host=_stand_in(address)
         )
         connection.namespace = self._ends[node].namespace
-        connection.tap(Tap(self._taps, pair, connection.reset))
+        if self._taps and address in self._callers:
+            connection.tap = Tap(self._taps, pair, connection.reset)
         self._connections.add(connection)
 
 

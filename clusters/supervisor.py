@@ -130,14 +130,16 @@ class Supervisor(Tapping):
         self._processes = Processes(lambda facts: self._tell({"exit": facts}), [])
         return {}
 
-    async def open_relays(self, ends: dict[str, Any], ports: dict[str, Any], seed: int) -> dict[str, Any]:
-        """Name the exchanges of nodes on hosts. ends: {name: the fields of its End}"""
+    async def open_relays(
+        self, ends: dict[str, Any], ports: dict[str, Any], seed: int, tapped: bool
+    ) -> dict[str, Any]:
+        """Open the relays of nodes on hosts. ends: {name: the fields of its End}. Result: Relays.direct"""
         from crosswind.clusters.netns.ends import End
         from crosswind.clusters.relays import Relays
 
-        taps = self._open_taps(self._crash, seed, naming=True)
+        taps = self._open_taps(self._crash, seed, naming=True) if tapped else None
         self._relays = Relays({name: End(**end) for name, end in ends.items()}, ports, taps)
-        return {}
+        return self._relays.direct
 
     def _crash(self, name: str) -> None:
         self.processes.kill_now(name)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import partial
 from typing import Any
 
@@ -16,7 +16,7 @@ from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNet
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.proxies.harmless import Harmless
 from crosswind.clusters.user.local import DELAY_S, SystemCluster
-from crosswind.system.interface import Node
+from crosswind.system.interface import Address, Node
 
 
 class HostsCluster(HasNetwork, SystemCluster):
@@ -30,6 +30,7 @@ class HostsCluster(HasNetwork, SystemCluster):
         self._is_scripted = self.traps is not None
         if not self._parts:  # the replicas of a database keep their connections untouched
             self.traps = None
+        self._past_faults: Facts = {}
         self._switch = Switch()
         self._watching: asyncio.Task[None] | None = None
 
@@ -45,9 +46,14 @@ class HostsCluster(HasNetwork, SystemCluster):
         await self._ask("open_processes")
         if self._is_scripted:
             self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-        if self.traps:
             ends = {name: asdict(end) for name, end in self._switch.ends.items()}
-            await self._ask("open_relays", ends=ends, ports=dict(self.layout.ports), seed=self._seed)
+            self._past_faults = await self._ask(
+                "open_relays",
+                tapped=bool(self.traps),
+                ends=ends,
+                ports=dict(self.layout.ports),
+                seed=self._seed,
+            )
         said = getattr(self._system, "harmless", ())
         harmless = Harmless([said] if isinstance(said, str) else said, self.layout.ports)
         private = [self._data_dir / name for name in self.nodes]
@@ -80,6 +86,12 @@ class HostsCluster(HasNetwork, SystemCluster):
             hidden=[str(self._data_dir / other) for other in self.nodes if other != name],
         )
         return {"argv": command, "host": asdict(host)}
+
+    def node(self, name: str) -> Node:
+        """Return a node; for a script, with addresses that lead past all faults."""
+        node = super().node(name)
+        book = {port: Address(text) for port, text in self._past_faults.get(name, node.address).items()}
+        return replace(node, address=book)
 
     def _dialled(self) -> Mapping[str, Node]:
         return self._direct

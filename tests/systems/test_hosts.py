@@ -198,16 +198,18 @@ def test_a_shell_reaches_the_nodes_and_no_host_reaches_the_machine(hosts):
 def test_a_script_hits_exchanges_and_packets(hosts):
     web = crosswind.Program("{python} -m http.server 80", port=80)
 
-    def get(timeout_s=30):
-        with urlopen("http://web/", timeout=timeout_s) as answer:
+    def get(timeout_s=30, at="web"):
+        with urlopen(f"http://{at}/", timeout=timeout_s) as answer:
             return answer.status
 
     with crosswind.start(web=web, network="hosts") as app:
         with app.fault("lose-reply", "client", "web", at="GET"), pytest.raises(ConnectionError):
             get()
         assert "10.77.0.100 - - " in app.output("web")  # it was served, and the server saw the true caller
-        with app.partition("client", "web"), pytest.raises(OSError, match="timed out"):
-            get(0.3)
+        with app.partition("client", "web"):
+            assert get(at=app.address("web", direct=True)) == 200
+            with pytest.raises(OSError, match="timed out"):
+                get(0.3)
         with app.killed("web"), pytest.raises(ConnectionRefusedError):
             socket.create_connection(("web", 80))
         assert get() == 200
