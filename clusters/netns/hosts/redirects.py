@@ -7,12 +7,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from pyroute2.netlink import NETLINK_NETFILTER, NLM_F_APPEND, NLM_F_CREATE
-from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, nfgen_msg
 from pyroute2.netlink.nfnetlink import nftsocket as nft
 from pyroute2.nftables.expressions import genex
 
 from crosswind.clusters.netns.shaper import rules
-from crosswind.clusters.netns.shaper.netlink import encode, request
 
 TABLE = "crosswind-relays"
 # {chain: (hook, priority)}: prerouting and postrouting, where addresses are usually translated
@@ -26,16 +24,16 @@ def redirect(ports: Mapping[int, int], callers: Mapping[str, str]) -> None:
     ports:   {a server's port: its relay's}. While no server listens, the kernel refuses connections as usual
     callers: {an address that the relay dials from: the one that the server sees}
     """
-    changes = rules._change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
+    changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (number, priority) in CHAINS.items():
         hook = {"attrs": [("NFTA_HOOK_HOOKNUM", number), ("NFTA_HOOK_PRIORITY", priority)]}
-        changes += rules._change(
+        changes += rules.change(
             nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=chain, hook=hook, type="nat"
         )
     for port, relay in ports.items():
         changes += _rule(
             "ports",
-            *rules._field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)),
+            *rules.field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)),
             genex("socket", {"key": 0, "dreg": 1}),  # matches only if there is one
             _value(relay.to_bytes(2)),
             genex("redir", {"reg_proto_min": 1}),
@@ -43,23 +41,20 @@ def redirect(ports: Mapping[int, int], callers: Mapping[str, str]) -> None:
     for stand_in, caller in callers.items():
         changes += _rule(
             "callers",
-            *rules._field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in)),
+            *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in)),
             _value(socket.inet_aton(caller)),
             genex("nat", {"type": 0, "family": socket.AF_INET, "reg_addr_min": 1}),
         )
     with socket.socket(
         socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, NETLINK_NETFILTER
     ) as channel:
-        begin, end = (encode(nfgen_msg(), kind, res_id=NFNL_SUBSYS_NFTABLES) for kind in (16, 17))
-        request(channel, begin + changes + end)
+        rules.commit(channel, changes)
 
 
 def _rule(chain: str, *expressions: Any) -> bytes:
-    tcp = rules._meta("NFPROTO", bytes([socket.AF_INET])) + rules._meta(
-        "L4PROTO", bytes([socket.IPPROTO_TCP])
-    )
+    tcp = rules.meta("NFPROTO", bytes([socket.AF_INET])) + rules.meta("L4PROTO", bytes([socket.IPPROTO_TCP]))
     how = NLM_F_CREATE | NLM_F_APPEND
-    return rules._change(
+    return rules.change(
         nft.nft_rule_msg, nft.NFT_MSG_NEWRULE, how, table=TABLE, chain=chain, expressions=[*tcp, *expressions]
     )
 
