@@ -111,8 +111,10 @@ def _kept(run: Run, named: frozenset[int]) -> Iterator[Op]:
             yield call.invoke
             if call.completion is not None and call.completion.time_ns <= until_ns:
                 yield call.completion
-    for op in run.history.ops:
-        if op.process == NEMESIS and op.time_ns <= until_ns:
+    faults = [op for op in run.history.ops if op.process == NEMESIS]
+    begun = {op.value.get("step") for op in faults if op.time_ns <= until_ns}
+    for op in faults:
+        if op.value.get("step") in begun:  # with its end, or it would seem to last for the whole run
             yield replace(op, value=op.value | {"evidence": {}} if "evidence" in op.value else op.value)
 
 
@@ -139,7 +141,7 @@ def found_page() -> str:
         title, _, text = (folder / "about.md").read_text(encoding="utf-8").removeprefix("# ").partition("\n")
         system, _, broke = title.partition(": ")
         measured, finding = judged(run)
-        told = "\n".join([*story(finding), *_faults(measured)])
+        told = "\n".join([*story(finding, room=9), *_faults(measured, finding)])
         rows.append(f"| {system} | {broke} | {', '.join(run.meta['plan']['nemeses'])} |\n")
         sections.append(
             f"\n## {title}\n\n{text.strip()}\n\n```text\n{told}\n```\n\n    {run.meta['command']}\n"
@@ -147,10 +149,10 @@ def found_page() -> str:
     return FOUND_INTRO + "".join(rows) + "".join(sections) + "\n" + HELD.read_text(encoding="utf-8")
 
 
-def _faults(measured: Measured) -> Iterator[str]:
+def _faults(measured: Measured, finding: Finding) -> Iterator[str]:
     """Describe the faults that had ended when the error showed."""
     for fault in measured.faults:
-        if fault.healed_ns is not None:
+        if fault.healed_ns is not None and fault.healed_ns <= (finding.time_ns or fault.healed_ns):
             until = measured.at(fault.healed_ns)
             yield f"before: {fault.summary}, from {measured.at(fault.inject_ns)} to {until}"
 

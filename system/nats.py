@@ -8,6 +8,10 @@ Every version syncs its files only every two minutes, unless it is told to do so
 
     pytest --system=nats --workload=set --nemesis=power-off           # fails
     pytest --system=nats:Synced --workload=set --nemesis=power-off    # passes with version 2.14
+
+A leader that is cut off may answer reads for a moment after it was replaced:
+
+    pytest --system=nats --workload=register --nemesis=partition      # may fail with version 2.14, too
 """
 
 from __future__ import annotations

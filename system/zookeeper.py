@@ -2,12 +2,10 @@
 
     pytest --system=zookeeper --workload=txn --nemesis=partition,kill           # passes
     pytest --system=zookeeper:Plain --workload=register --nemesis=latency       # stale reads
-    pytest --system=zookeeper:Synced --workload=register --nemesis=partition \
-        --seed=2 --rate=150 --time-limit=45                                     # stale reads in spite of `sync`
 
-The last two fail, as the documentation says (zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html, Consistency
-Guarantees): reads "can return potentially stale data", and a `sync` before them is no help if the leader that answers
-it has been replaced and does not know yet (ZOOKEEPER-1675). A write before them is.
+The second fails, as the documentation says (zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html, Consistency
+Guarantees): reads "can return potentially stale data". A write before each read prevents that. A `sync` before it
+(`zookeeper:Synced`) almost does: a replaced leader may still answer the `sync` for a moment (ZOOKEEPER-1675).
 """
 
 from __future__ import annotations

@@ -86,6 +86,7 @@ def start(command: list[str], directory: Path, at: Address) -> tuple[subprocess.
 
 
 class Impatient(Nats):
+    failover_s = 3  # the length of the run grows with this
     catch_up_s = 10  # the run waits this long for the lost messages
 
 
