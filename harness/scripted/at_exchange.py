@@ -73,8 +73,8 @@ def traps_of(session: Session) -> Traps:
     traps: Traps | None = getattr(session.cluster, "traps", None)
     if traps is None:
         raise PlanError(
-            'single exchanges are seen only between local roles with network = "proxies"; for a server in a'
-            " container, use crosswind.External"
+            "single exchanges are seen only between local nodes of your own system, and on hosts only if it has"
+            " `roles`; for a server in a container, use crosswind.External"
         )
     return traps
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis import AIMABLE, NEMESES
-from crosswind.nemesis.nemesis import CLIENT, Cluster, Link, Nemesis, Setting, Step
+from crosswind.nemesis.nemesis import AT_CLIENTS, CLIENT, Cluster, Link, Nemesis, Setting, Step
 from crosswind.nemesis.packets import PacketNemesis
 from crosswind.nemesis.schedule import ScheduleError, from_json, lacking, to_json
 
@@ -54,8 +54,6 @@ class Steps:
         return links
 
     def _sites(self, names: Names) -> list[str]:
-        if CLIENT in _listed(names) and not getattr(self._cluster, "has_client_links", False):
-            raise PlanError('the test reaches these nodes directly, so "client" has no links; name two nodes')
         return [site for name in _listed(names) for site in ([name] if name == CLIENT else self.nodes(name))]
 
     def supported(self) -> list[str]:
@@ -81,6 +79,11 @@ class Steps:
             if not of_links:
                 raise PlanError(f"{name} hits nodes, not a link; name one role or node, or a list of them")
             links = self.links(source, target)
+            reaches_client = nemesis.needs & AT_CLIENTS or getattr(self._cluster, "has_client_links", False)
+            if not reaches_client and any(CLIENT in link for link in links):
+                raise PlanError(
+                    f'the test reaches these nodes directly, so {name} cannot hit "client"; name two nodes'
+                )
             if not options.pop("one_way", name == "lose-reply"):
                 links = tuple(dict.fromkeys(links + self.links(target, source)))
             return [replace(self._step(nemesis, options, aimed=True), links=links)]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -121,16 +122,15 @@ async def open_ways(cluster: ComposeCluster, source: str, destination: str) -> l
         (await asyncio.to_thread(docker, "exec", side, "sh", "-c", "".join(commands) + "wait")).split()
     )
 
-    assert cluster._up is not None
-    pid = cluster._up.links.cuts._places[source].pid
-    connect = "nsenter -t {} -n timeout 1 bash -c ': </dev/tcp/{}/{}' </dev/null 2>/dev/null && echo {} &\n"
-    commands = (connect.format(pid, host, port, host) for host, port in ways_to(cluster, destination))
-    return sorted((await cluster._up.links.sides[0].run("".join(commands) + "wait")).split())
-
 
 def test_a_script_on_a_users_file():
     with crosswind.start(f"{HERE / 'composed.py'}:Etcd") as app:
         old = app.leader()
+        with socket.create_connection((app.address(old).host, app.address(old).port), 10) as server:
+            server.sendall(b"GET /health HTTP/1.1\r\n")
+            assert app.reset("client", old)
+            with pytest.raises(ConnectionError):
+                server.recv(1)
         with app.partition(old):
             app.eventually(lambda: app.leader() != old, within_s=60)
         with app.killed(old) as fault:
