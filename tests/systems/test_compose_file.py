@@ -126,6 +126,7 @@ async def open_ways(cluster: ComposeCluster, source: str, destination: str) -> l
 def test_a_script_on_a_users_file():
     with crosswind.start(f"{HERE / 'composed.py'}:Etcd") as app:
         old = app.leader()
+        assert "elected leader" in app.output(old)
         with socket.create_connection((app.address(old).host, app.address(old).port), 10) as server:
             server.sendall(b"GET /health HTTP/1.1\r\n")
             assert app.reset("client", old)
@@ -134,5 +135,5 @@ def test_a_script_on_a_users_file():
         with app.partition(old):
             app.eventually(lambda: app.leader() != old, within_s=60)
         with app.killed(old) as fault:
-            assert "elected leader" in app.output(old)
+            assert app.leader(60) != old
         assert fault.hit == f"killed: {old}; started again"
