@@ -5,12 +5,15 @@ No run imports this file. tests/harness/test_claims.py checks that it lists ever
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
+from collections.abc import Sequence
+from typing import Generic, Protocol, TypeVar
 
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.orchestrator.simulator import SimCluster
+from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.user.compose import ComposeCluster
+from crosswind.clusters.user.hosts import HostsCluster
 from crosswind.clusters.user.local import SystemCluster
 from crosswind.clusters.user.running import RunningCluster
 from crosswind.nemesis import nemesis
@@ -26,18 +29,29 @@ class Claim(Generic[P]):
         self.capabilities, self.classes = capabilities.split(), classes
 
 
+class _CutsSilently(nemesis.Cluster, Protocol):
+    """CanCut without the kind "refused", which needs a capability of its own."""
+
+    async def cut(self, links: Sequence[nemesis.Link], kind: CutKind) -> nemesis.Facts: ...
+    async def mend(self, links: Sequence[nemesis.Link]) -> nemesis.Facts: ...
+
+
+_WITH_SHAPER = (HostsCluster, ComposeCluster)
 _OF_USERS = (SystemCluster, ComposeCluster, RunningCluster)
 _ALL = (LocalCluster, DockerCluster, SimCluster, *_OF_USERS)
 _WITH_FILES = (LocalCluster, DockerCluster, SystemCluster, ComposeCluster)
 
 CLAIMS = (
-    Claim[nemesis.CanCut]("cut cut-messages", *_ALL),
+    Claim[_CutsSilently]("cut cut-messages", *_ALL),
+    Claim[nemesis.CanCut]("refuse split cut-clients", *_WITH_SHAPER),
+    Claim[nemesis.CanReset]("reset", SystemCluster, ComposeCluster),
+    Claim[nemesis.CanLoseReplies]("lose-reply", SystemCluster, ComposeCluster),
     Claim[nemesis.CanPause]("pause", *_ALL),
     Claim[nemesis.CanKill]("kill", *_ALL),
     Claim[nemesis.CanTellElections]("elections", *_ALL),
     Claim[nemesis.CanDelay]("delay", *_ALL),
-    Claim[nemesis.CanShape]("lose duplicate reorder corrupt rate", DockerCluster, SimCluster),
-    Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster),
+    Claim[nemesis.CanShape]("lose duplicate reorder corrupt rate", DockerCluster, SimCluster, *_WITH_SHAPER),
+    Claim[nemesis.CanHold]("hold", LocalCluster, SimCluster, SystemCluster, ComposeCluster),
     Claim[nemesis.CanTrigger]("trigger", SimCluster),
     Claim[nemesis.CanLosePower]("power", *_WITH_FILES),
     Claim[nemesis.CanHarmDisks]("disk disk-log", SimCluster),

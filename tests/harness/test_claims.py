@@ -26,9 +26,9 @@ def test_each_claim_is_listed():
     claimed = {cluster: cluster.capabilities for cluster in CLUSTERS.values()} | {
         cluster: cluster.offers(HasEverything())
         for cluster in below(Described)
-        if cluster.__module__.startswith("crosswind.")
+        if cluster.__module__.startswith("crosswind.") and cluster.__name__.endswith("Cluster")
     }
-    assert len(claimed) >= 6
+    assert len(claimed) >= 7
     missing = [
         f"{cluster.__name__}: {capability}"
         for cluster, capabilities in claimed.items()
