@@ -101,7 +101,8 @@ def test_a_correct_system_passes_and_leaves_a_whole_record(project: Project) -> 
     output, _ = harness.communicate(timeout=120)
     assert harness.returncode == 0, output
     assert "crosswind: seed 11; cluster local supports none, partition, pause, kill" in output
-    (row,) = [line for line in output.splitlines() if line.startswith("append-partition-local-s11 ")]
+    table = output.partition("= crosswind =")[2]  # a slow run prints its progress above it
+    (row,) = [line for line in table.splitlines() if line.startswith("append-partition-local-s11 ")]
     assert "PASS" in row
     assert "/report.html" in output
 

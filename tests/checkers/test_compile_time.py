@@ -39,6 +39,7 @@ def both_ways(monkeypatch: pytest.MonkeyPatch, judge: Callable[[], object]) -> N
 
 
 @pytest.mark.parametrize("name", ["cas-register", "stack"])
+@pytest.mark.slow
 def test_kernels_for_objects_find_the_same_compiled(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     model, rng = LINEAR_MODELS[name], random.Random(name)
     for number in range(60):

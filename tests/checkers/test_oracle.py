@@ -53,7 +53,7 @@ def test_there_are_cases_written_by_others() -> None:
     assert len(micro_cases()) >= 13
 
 
-@pytest.mark.parametrize("case", micro_cases(), ids=lambda case: case["name"])
+@pytest.mark.parametrize("case", [pytest.param(case, id=case["name"]) for case in micro_cases()])
 def test_cases_written_by_others(case: dict[str, Any]) -> None:
     initial = case["initial"]
     if case["source_verdict_note"] == "initial 0":

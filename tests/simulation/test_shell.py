@@ -254,7 +254,7 @@ def test_the_services_check_what_they_are_asked() -> None:
         )
         assert refused.code() is grpc.StatusCode.FAILED_PRECONDITION
         assert f"the leader is {leader.name}" in (refused.details() or "")
-        assert leader.name.encode() in dict(refused.trailing_metadata())[NOT_LEADER_KEY]
+        assert leader.name.encode() in refused.trailing_metadata()[NOT_LEADER_KEY]
 
     assert play(body).kinds() == []
 
