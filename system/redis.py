@@ -1,4 +1,4 @@
-"""Redis (https://redis.io) with a Sentinel beside each server.
+"""Redis (https://redis.io) with a Sentinel beside each server, or as Redis Cluster.
 
     pytest --system=redis --workload=append --nemesis=partition                 # loses acknowledged writes
     pytest --system=redis:Waiting --workload=append --nemesis=partition         # loses fewer
@@ -7,6 +7,7 @@
     pytest --system=redis --workload=set --nemesis=power-off --nodes=1          # loses up to a second of writes
     pytest --system=redis:Synced --workload=set --nemesis=power-off --nodes=1   # passes
     pytest --system=redis:LongLocks --workload=lock --nemesis=clock             # the same, when a clock jumps
+    pytest --system=redis:Cluster --workload=set --nemesis=partition            # loses acknowledged writes
 
 Redis promises no more. It "does not guarantee that acknowledged writes are retained during failures"
 (https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel), and WAIT "does not make Redis a strongly
@@ -15,6 +16,7 @@ consistent store" (https://redis.io/docs/latest/commands/wait).
 
 from __future__ import annotations
 
+import subprocess
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Any
@@ -35,6 +37,8 @@ redis.call('HINCRBY', 'accounts', ARGV[2], ARGV[3])
 return 1
 """
 RELEASE = "return redis.call('GET', 'lock') == ARGV[1] and redis.call('DEL', 'lock')"
+# In a cluster, a set is spread over so many keys. Each shard gets at least one of them.
+SET_PARTS = 4
 
 
 class Redis:
@@ -219,6 +223,79 @@ class LongLocks(Redis):
         lease_ms = 30_000
 
 
+class Cluster:
+    """Redis Cluster: three shards with one replica each, and no Sentinel."""
+
+    network = "hosts"
+    nodes = tuple(f"node-{number}" for number in range(1, 7))
+    ports = {"redis": 6379}
+    requires = {"redis-server": "apt-get install redis-server", "redis-cli": "apt-get install redis-tools"}
+    failover_s = 3.0
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        config = [
+            "protected-mode no",
+            "appendonly yes",
+            "repl-diskless-sync-delay 0",
+            "cluster-enabled yes",
+            "cluster-node-timeout 1000",  # the default is 15 s
+        ]
+        return Start(["redis-server", "redis.conf"], files={"redis.conf": "\n".join(config) + "\n"})
+
+    def prepare(self, nodes: Sequence[Node]) -> None:
+        """Form the cluster, and wait until every replica follows: before that, there is no failover."""
+        addresses = [node.address["redis"] for node in nodes]
+        if not ask(addresses[0], "CLUSTER", "SLOTS"):
+            create = ["--cluster", "create", *addresses, "--cluster-replicas", "1", "--cluster-yes"]
+            subprocess.run(["redis-cli", *create], check=True, capture_output=True)
+        following = sum("connected" in ask(address, "ROLE") for address in addresses)
+        serving = all("cluster_state:ok" in ask(address, "CLUSTER", "INFO") for address in addresses)
+        if following < len(nodes) // 2 or not serving:
+            raise ConnectionError("the cluster is not complete yet")
+
+    def leads(self, node: Node) -> bool:
+        return bool(ask(node.address["redis"], "ROLE")[0] == "master")
+
+    class Client:
+        """Learns the shards from its node, and sends each command to the master of its key."""
+
+        def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+            redis = library("redis")
+            self.nodes = {other.host: other for other in nodes}
+            once = {"retry": redis.retry.Retry(redis.backoff.NoBackoff(), 0)}
+            if redis.VERSION < (6,):
+                once["cluster_error_retry_attempts"] = 0
+            with outcomes():
+                self.cluster = redis.RedisCluster(node.host, node.port, socket_timeout=2, protocol=2, **once)
+
+        def close(self) -> None:
+            self.cluster.close()
+
+        def ask(self, command: str, key: str, *words: object) -> Any:
+            with outcomes():
+                answer = self.cluster.execute_command(command, key, *words)
+                self.node = self.nodes.get(self.cluster.get_node_from_key(key).host)  # for the history
+            return answer
+
+        def read(self, key: str) -> Any:
+            return self.ask("GET", key)
+
+        def write(self, key: str, value: int) -> None:
+            self.ask("SET", key, value)
+
+        def append(self, key: str, element: int) -> None:
+            self.ask("RPUSH", key, element)
+
+        def read_list(self, key: str) -> Any:
+            return self.ask("LRANGE", key, 0, -1)
+
+        def add(self, element: int) -> None:
+            self.ask("SADD", f"set-{element % SET_PARTS}", element)
+
+        def members(self) -> list[bytes]:
+            return [element for part in range(SET_PARTS) for element in self.ask("SMEMBERS", f"set-{part}")]
+
+
 class Connection:
     """One connection of redis-py. Its class `Redis` sends a request again if the reply is lost, which could
     apply it twice; a plain connection does not."""
@@ -267,7 +344,7 @@ def outcomes() -> Iterator[None]:
         raise Fail(str(error) if str(error).startswith(code) else f"{code} {error}") from None
     except redis.TimeoutError as error:
         raise TimeoutError(str(error)) from None
-    except redis.RedisError as error:
+    except (redis.RedisError, redis.exceptions.RedisClusterException) as error:
         raise ConnectionError(str(error)) from None
 
 
