@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from crosswind.checkers.calm import still_harmed
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
+from crosswind.checkers.refuted import cuts_clients
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, count, seconds
 
@@ -172,6 +173,7 @@ def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
         fault
         for fault in faults
         if fault.word not in facts.get("own_faults", ())  # what such a fault leaves possible is not known
+        and not cuts_clients(fault)  # its peers still hear the node, so none of them must take over
         and all(
             2 * hit < sizes[role] for role, hit in Counter(map(roles.get, _hit_during(fault, faults))).items()
         )

@@ -25,13 +25,14 @@ def run(
     served_s: tuple[int, ...],
     healed: bool = True,
     hit: tuple[str, ...] = ("n1",),
+    target: str = "isolate-leader",
     **more: Any,
 ) -> History:
     """A run whose leader n1 is isolated from second 10 to 20. leaders: {since which second: node}
     hit: the nodes that are isolated, by one fault each"""
     ops: list[tuple[Any, ...]] = []
     for step, node in enumerate(hit):
-        said = {"step": step, "target": "isolate-leader", "nodes": [node], "took_effect": True}
+        said = {"step": step, "target": target, "nodes": [node], "took_effect": True}
         for at_s, action in ((10, "inject"), (20, "heal")):
             for kind in ("invoke", "info"):
                 failed = "no" if kind == "info" and action == "heal" and not healed else None
@@ -61,6 +62,7 @@ TAKEN_OVER = {1: "n1", 12: "n2"}
     [
         (run(leaders=TAKEN_OVER, served_s=(5, 15, 25)), Validity.YES, "the leader changed 1 time"),
         (run(leaders={1: "n1"}, served_s=(5, 15, 25)), Validity.VACUOUS, "but no other node took over"),
+        (run(leaders={1: "n1"}, served_s=(5, 25), target="clients"), Validity.YES, "during 0 of 1 fault"),
         (
             run(leaders=TAKEN_OVER, served_s=(5, 25)),
             Validity.VACUOUS,
