@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping
+from functools import partial
 from importlib import metadata
 from importlib.util import find_spec
 from pathlib import Path
@@ -17,7 +18,9 @@ from pathlib import Path
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.harness import inside
 from crosswind.harness.errors import PlanError
+from crosswind.harness.network import HOSTS
 from crosswind.harness.plan import Plan
 from crosswind.harness.run import RUNS
 from crosswind.harness.system import lacks, subject
@@ -26,7 +29,7 @@ from crosswind.reports.record import load
 from crosswind.system import SYSTEMS
 
 COLUMNS = ("system", "version here", "workloads", "faults")
-MEASURED = ("first operation after", "operations a second", "without link proxies")
+MEASURED = ("first operation after", "operations a second", "with direct links")
 # A load that the slowest system cannot carry, so that it does as much as it can.
 RATE, CONCURRENCY, SECONDS = 100_000, 32, 5
 
@@ -102,11 +105,11 @@ def measure(word: str) -> list[str]:
             rate=RATE,
             concurrency=CONCURRENCY,
             time_limit_s=SECONDS,
-            network="proxies",
         )
     except PlanError:
         return ["–"] * len(MEASURED)
-    rates = [f"{operations_a_second(plan, links=links):.0f}" for links in (True, False)]
+    counts = [partial(operations_a_second, plan, links=links) for links in (True, False)]
+    rates = [f"{inside.call(count) if plan.network == HOSTS else count():.0f}" for count in counts]
     return [f"{first_operation_s(plan):.1f} s", *rates]
 
 
@@ -129,7 +132,7 @@ def first_operation_s(plan: Plan) -> float:
 
 def operations_a_second(plan: Plan, *, links: bool) -> float:
     """Return how many operations succeed a second if clients never pause. links: whether the nodes are connected
-    through link proxies."""
+    through the usual delay or proxies."""
     of, clock = subject(plan.system), HostClock()
     with temporary() as folder:
         cluster = of.cluster(plan, Path(folder), links=links)
