@@ -22,6 +22,8 @@ from crosswind.checkers.words import NS_PER_S, count, seconds
 NAME = "progress"
 # Nemeses that take a leader away from its followers.
 DEPOSING = ("partition", "pause", "kill", "stop")
+# Targets of `partition` after which a leader may still reach a majority.
+PARTIAL_CUTS = ("cut-one-link", "bridge", "ring")
 # If the host kept processes waiting for more than this share of the time, the system cannot be blamed.
 BUSY = 0.1
 
@@ -135,7 +137,11 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
         if fault.nemesis in DEPOSING and set(leading) & set(fault.nodes):
             hits.append(fault)
             taken_over |= any(at_ns > fault.inject_ns and node not in leading for at_ns, node in leaderships)
-    if hits and not taken_over:
+    if not hits or taken_over:
+        return
+    if all(fault.target in PARTIAL_CUTS for fault in hits):
+        yield "the leader lost only some of its links, and no other node took over; raise --time-limit for more faults"
+    else:
         yield (
             f"the leader was hit by {count(len(hits), 'fault')} of {_lengths(hits)}, but no other node took"
             f" over. Faults are made for failover_s = {failover_s:g}: raise it if a failover takes longer, or"

@@ -62,6 +62,7 @@ TAKEN_OVER = {1: "n1", 12: "n2"}
     [
         (run(leaders=TAKEN_OVER, served_s=(5, 15, 25)), Validity.YES, "the leader changed 1 time"),
         (run(leaders={1: "n1"}, served_s=(5, 15, 25)), Validity.VACUOUS, "but no other node took over"),
+        (run(leaders={1: "n1"}, served_s=(15,), target="cut-one-link"), Validity.VACUOUS, "--time-limit"),
         (run(leaders={1: "n1"}, served_s=(5, 25), target="clients"), Validity.YES, "during 0 of 1 fault"),
         (
             run(leaders=TAKEN_OVER, served_s=(5, 25)),
