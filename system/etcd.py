@@ -34,8 +34,6 @@ class Etcd:
     ports = {"client": 2379, "peer": 2380}
     failover_s = 2.0  # the default election timeout is 1 s, and votes may split
     requires = {"etcd": "apt-get install etcd-server"}
-    # Version 3.4 opens a socket with a random name to log to systemd. Nodes do not talk through it.
-    harmless = ("unix:@?????",)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
         cluster = ",".join(f"{other.name}={peer_url(other)}" for other in nodes)
