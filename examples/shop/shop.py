@@ -18,7 +18,7 @@ db = redis.from_url(f"redis://{os.environ['DB']}", socket_timeout=0.3)
 class Shop(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         order = self.path.removeprefix("/pay/")
-        for _ in range(10):
+        for _ in range(50):
             try:
                 db.hset("charges", order if IDEMPOTENT else uuid.uuid4().hex, order)
             except redis.RedisError as error:

@@ -73,13 +73,13 @@ class HoldWrites:
             return db.client_pause(rng.randint(50, 200), all=False) and "Redis confirmed the pause"
 
 
-FAULTS = ["kill:api", "partition", HoldWrites()]
+FAULTS = ["kill:api", "partition", "lose-reply", HoldWrites()]
 
 
 def test_the_retry_charges_twice():
     with pytest.raises(AssertionError, match=r"order \d+ was charged \d+ times"):
-        crosswind.run(Shop(), workload=Payments(), nemesis=FAULTS, seed=1)
+        crosswind.run(Shop(), workload=Payments(), nemesis=FAULTS, seed=1, time_limit_s=8)
 
 
 def test_an_idempotent_retry_charges_once():
-    crosswind.run(RepairedShop(), workload=Payments(), nemesis=FAULTS, seed=1)
+    crosswind.run(RepairedShop(), workload=Payments(), nemesis=FAULTS, seed=1, time_limit_s=8)
