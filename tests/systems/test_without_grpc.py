@@ -37,7 +37,7 @@ def test_run_judge_report_and_shrink(tmp_path):
 
     run("crosswind new store.py", 0)
     run(
-        "pytest --system=garbled.py:Garbled --workload=register --nemesis=none --nodes=1 --time-limit=1 --seed=1",
+        "pytest --system=garbled.py:Garbled --workload=register --nemesis=none --nodes=1 --time-limit=3 --seed=1",
         1,
     )
     assert "-1" in run("crosswind judge reports/runs/latest", 1)
