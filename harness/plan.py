@@ -201,6 +201,8 @@ class Plan:
         """How long load and faults last: as long as asked for, or as the nemeses need; by default long
         enough for three faults in a user's system."""
         needed = [nemesis.min_time_s for nemesis in self.faults().values()]
+        if self.schedule is not None:  # its times are real ones
+            return max(self.time_limit_s, *needed)
         if self.time_limit_s == TIME_LIMIT_S and self.nemeses != ("none",):
             needed.append(self.subject.least_time_s)
         return max(self.time_limit_s, self.pace * max(needed))

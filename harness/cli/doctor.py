@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import shutil
 import subprocess
+from collections.abc import Callable
 from tempfile import TemporaryDirectory
 
 from crosswind.clusters.container.engine import Engine
@@ -37,7 +38,7 @@ def _docker() -> None:
 
 
 # {name: (what needs it, a function that raises ClusterError with the remedy)}
-CHECKS = {
+CHECKS: dict[str, tuple[str, Callable[[], None]]] = {
     "namespaces": ('network = "hosts"', _namespaces),
     "FUSE": ("the faults power-off, disk and bit-rot", _fuse),
     "clocks": ("the fault clock", wall_clocks.check),

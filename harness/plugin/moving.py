@@ -69,7 +69,8 @@ class Outside:
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, Any]:
         outside = yield
-        report, self._report = self._report, None
+        report: Any = self._report
+        self._report = None
         if report is None:
             return outside
         report.nodeid, report.when, report.duration = outside.nodeid, "call", outside.duration

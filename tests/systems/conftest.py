@@ -38,4 +38,4 @@ def etcd_image(tmp_path_factory: pytest.TempPathFactory) -> None:
 @pytest.fixture(scope="session")
 def hosts() -> None:
     if why := probe.refusal():
-        lacking("netns", "hosts", why)
+        lacking("hosts", "hosts", why)

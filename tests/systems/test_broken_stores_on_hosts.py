@@ -39,15 +39,24 @@ ONLY_ON_HOSTS = [
     *((*row[:3], STALE) for row in AROUND),
 ]
 ROWS = BROKEN + ONLY_ON_HOSTS
+# Faults and targets that only combine what other rows show on hosts.
+COMBINED = {"churn", "slow-ack", "deposed", "bare-majority", "halves", "bridge"}
 
 
-@pytest.mark.parametrize(("scene", "store"), list(dict.fromkeys(row[:2] for row in ROWS)), ids=name)
+def cases(rows):
+    return [
+        pytest.param(scene, *rest, marks=pytest.mark.long if COMBINED & {scene.nemesis, scene.target} else ())
+        for scene, *rest in rows
+    ]
+
+
+@pytest.mark.parametrize(("scene", "store"), cases(dict.fromkeys(row[:2] for row in ROWS)), ids=name)
 def test_the_correct_twin_passes(scene, store, tmp_path):
     result, said = run(scene, store, tmp_path, network="hosts")
     assert result.validity is Validity.YES, said
 
 
-@pytest.mark.parametrize(("scene", "store", "anomaly"), [(row[0], *row[2:]) for row in ROWS], ids=name)
+@pytest.mark.parametrize(("scene", "store", "anomaly"), cases((row[0], *row[2:]) for row in ROWS), ids=name)
 def test_the_broken_store_fails(scene, store, anomaly, tmp_path):
     result, said = run(scene, store, tmp_path, network="hosts")
     assert result.validity is Validity.NO, said

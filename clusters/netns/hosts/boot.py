@@ -82,6 +82,7 @@ def _empty(place: Path) -> None:
     namespaces.mount("tmpfs", place)
     for folder in folders:
         Path(folder).mkdir()
+        Path(folder).chmod(0o1777)  # a server that root starts may switch to its own user
 
 
 def _own_tmp(own: Path) -> None:

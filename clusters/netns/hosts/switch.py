@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from crosswind.clusters.netns.ends import CLIENTS, End
-
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
+from crosswind.clusters.netns.ends import CLIENTS, End
 from crosswind.clusters.netns.hosts import inside
 
 INTERFACE = "eth0"
