@@ -300,6 +300,7 @@ class Described(ABC):
                 async with asyncio.timeout(deadline_s - time.monotonic()):
                     if await ask():
                         return
+                last = ""
             except (ClusterError, *MISTAKES):
                 raise
             except Exception as error:
