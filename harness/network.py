@@ -17,7 +17,7 @@ HOSTS, PROXIES, AUTO = NETWORKS = ("hosts", "proxies", "auto")
 USE_SHELL = "put `crosswind shell --` before the command"
 # Users' code that builds on these systems may rely on the machine's localhost.
 _OLDER_THAN_HOSTS = {
-    f"crosswind.system.{name}" for name in ("etcd", "nats", "pysyncobj", "redis", "zookeeper")
+    f"crosswind.system.{name}" for name in ("etcd", "nats", "pysyncobj", "redis", "zookeeper", "example")
 }
 
 

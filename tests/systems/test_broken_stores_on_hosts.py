@@ -1,4 +1,7 @@
-"""The table of broken stores, with each node on a host. There no store gets around a fault."""
+"""The table of broken stores, with each node on a host. There no store gets around a fault.
+
+As root, `sh scripts/as-user.sh` before the command runs all rows as an ordinary user.
+"""
 
 import pytest
 

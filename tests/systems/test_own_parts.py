@@ -139,7 +139,7 @@ def test_roles_start_in_order_and_faults_hit_what_they_aim_at(tmp_path):
     assert ["db"] in down and down[-1] == []
     assert "leader" not in json.dumps(run.meta["schedule"])
     assert run.meta["command"].endswith(
-        "::test_roles_start_in_order_and_faults_hit_what_they_aim_at --seed=2"
+        "::test_roles_start_in_order_and_faults_hit_what_they_aim_at --network=proxies --seed=2"
     )
 
 

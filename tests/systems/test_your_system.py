@@ -70,7 +70,7 @@ def test_the_new_file_passes_and_fails_once_it_is_broken(capsys: pytest.CaptureF
         crosswind.run(load("broken.py"), nemesis="none", time_limit_s=3, seed=5)
     *_, last = str(failure.value).splitlines()
     assert "pytest --workload=register --nemesis=none --seed=5" in last
-    assert last.endswith("--system=broken.py:Store")
+    assert "--system=broken.py:Store --network=" in last
 
 
 @pytest.mark.slow
@@ -116,7 +116,10 @@ def test_all_that_is_missing_is_named_at_once() -> None:
 def test_what_is_not_supported_is_refused_in_one_line() -> None:
     Path("empty.py").write_text("")
     for options, said in (
-        ({"nemesis": "loss"}, "supported: none, partition, pause, kill, stop, latency"),
+        (
+            {"nemesis": "loss", "network": "proxies"},
+            "without --network=hosts; supported: none, partition, pause, kill, stop, latency",
+        ),
         ({"workload": "append"}, "Client has no method append and no method read_list; supported: register"),
         ({"workload": "storage"}, "tests only the orchestrator; supported: register"),
         ({"cluster": "docker"}, "--cluster=docker"),
