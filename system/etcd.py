@@ -31,6 +31,7 @@ LEASE_S = 2
 
 
 class Etcd:
+    network = "auto"
     ports = {"client": 2379, "peer": 2380}
     failover_s = 2.0  # the default election timeout is 1 s, and votes may split
     requires = {"etcd": "apt-get install etcd-server"}

@@ -39,6 +39,7 @@ TIMEOUT_S = 5
 
 
 class Nats:
+    network = "auto"
     ports = {"client": 4222, "cluster": 6222, "monitor": 8222}
     failover_s = 9.0  # an election starts 4 to 9 s after the leader was last heard
     requires = {"nats-server": "apt-get install nats-server"}

@@ -23,6 +23,7 @@ REFUSED = ("QUEUE_FULL", "MISSING_LEADER")
 
 
 class PySyncObj:
+    network = "auto"
     ports = {"client": 4320, "raft": 4321}
     failover_s = 1.5
     requires = {"pysyncobj": "pip install pysyncobj"}

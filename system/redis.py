@@ -42,6 +42,7 @@ SET_PARTS = 4
 
 
 class Redis:
+    network = "auto"
     ports = {"redis": 6379, "sentinel": 26379}
     failover_s = 3.0
     requires = {

@@ -41,6 +41,7 @@ __getattr__ = zookeeper_raw.lookup  # for subclasses that encode their own reque
 
 
 class Zookeeper:
+    network = "auto"
     ports = {"client": 2181, "peer": 2888, "election": 3888, "relay": 1080}
     failover_s = 2.0
     # Followers give up a leader that has been silent for `sync_limit` ticks.

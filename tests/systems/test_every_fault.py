@@ -66,7 +66,7 @@ class Switches:
 COMPOSED = f"{Path(__file__).parent / 'compose' / 'composed.py'}:Etcd"
 # {way: how its tests are marked, and what their plans say}
 RUNS: dict[str, tuple[pytest.MarkDecorator | tuple[pytest.MarkDecorator, ...], dict[str, str]]] = {
-    "start": ((pytest.mark.systems, pytest.mark.long), {"system": "etcd"}),
+    "start": ((pytest.mark.systems, pytest.mark.long), {"system": "etcd", "network": "proxies"}),
     "compose": ((pytest.mark.docker(images=False), pytest.mark.long), {"system": COMPOSED}),
     "nodes": (pytest.mark.slow, {"system": word_of(Switches)}),
     "local": (pytest.mark.long, {"cluster": "local"}),

@@ -57,7 +57,11 @@ async def carried_out(plans: Sequence[Plan], folder: Path, length_s: float) -> d
 def verdicts(
     system: str, names: Collection[str], folder: Path, length_s: float, nodes: int = 3
 ) -> dict[str, Validity]:
-    plans = [Plan(name, ("none",), 1, rate=40, concurrency=4, nodes=nodes, system=system) for name in names]
+    network = "proxies"  # the cluster runs in this process
+    plans = [
+        Plan(name, ("none",), 1, rate=40, concurrency=4, nodes=nodes, system=system, network=network)
+        for name in names
+    ]
     histories = asyncio.run(carried_out(plans, folder, length_s))
     return {name: verdict(name, history).valid for name, history in histories.items()}
 

@@ -51,7 +51,9 @@ def test_a_system_does_what_is_known_of_it(
     system: str, workload: str, nemesis: str, expected: Validity, tmp_path: Path
 ) -> None:
     try:
-        plan = Plan(workload, tuple(nemesis.split(",")), seed=1, time_limit_s=13.0, system=system)
+        plan = Plan(
+            workload, tuple(nemesis.split(",")), seed=1, time_limit_s=13.0, system=system, network="proxies"
+        )
     except PlanError as missing:
         lacking(system.partition(":")[0], system, missing)
     result = run_plan(plan, tmp_path)
