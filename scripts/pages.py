@@ -37,14 +37,14 @@ from crosswind.workloads import WORKLOADS
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 FOUND = DOCS / "found"
-HELD = FOUND / "held.md"  # runs in which nothing was found, as the last section of the page
+LAST_SECTIONS = ("databases.md", "applications.md", "held.md")
 READS = ("read", "generate")
 ABOUT = "# SYSTEM VERSION: what broke\n\nWhat the system promises, and where it says so.\n"
 FOUND_INTRO = """\
 # Found with Crosswind
 
 <!-- Written by scripts/pages.py from docs/found. -->
-Real systems, three nodes each on one machine. Every finding is a saved run, cut down to what its verdict rests on,
+Real systems, on one machine. Every finding is a saved run, cut down to what its verdict rests on,
 and is judged again when this page is written; `crosswind judge docs/found/NAME` does the same. The command below a
 finding repeats the run. Timing differs from run to run, so it may take several tries.
 
@@ -102,6 +102,9 @@ def _kept(run: Run, named: frozenset[int]) -> Iterator[Op]:
     calls = list(run.history.calls())
     told = [call for call in calls if named & _indices(call)]
     until_ns = max((call.completion or call.invoke).time_ns for call in told)
+    if run.meta["plan"]["workload"] == "queue":
+        elements = {element for call in told for element in _elements(call)}
+        calls = [call for call in calls if call in told or call.type == "info" or elements & _elements(call)]
     has_keys = not WORKLOADS[run.meta["plan"]["workload"]].model
     keys = {call.invoke.value[0] for call in told} if has_keys else set()
     for call in calls:
@@ -116,6 +119,12 @@ def _kept(run: Run, named: frozenset[int]) -> Iterator[Op]:
     for op in faults:
         if op.value.get("step") in begun:  # with its end, or it would seem to last for the whole run
             yield replace(op, value=op.value | {"evidence": {}} if "evidence" in op.value else op.value)
+
+
+def _elements(call: Call) -> set[object]:
+    """Return the elements that a call put into a queue or took out."""
+    value = (call.completion or call.invoke).value
+    return set(value) if isinstance(value, (list, tuple)) else {value} - {None}
 
 
 def _indices(call: Call) -> frozenset[int]:
@@ -146,7 +155,9 @@ def found_page() -> str:
         sections.append(
             f"\n## {title}\n\n{text.strip()}\n\n```text\n{told}\n```\n\n    {run.meta['command']}\n"
         )
-    return FOUND_INTRO + "".join(rows) + "".join(sections) + "\n" + HELD.read_text(encoding="utf-8")
+    last = [FOUND / name for name in LAST_SECTIONS]
+    sections += ["\n" + path.read_text(encoding="utf-8") for path in last if path.exists()]
+    return FOUND_INTRO + "".join(rows) + "".join(sections)
 
 
 def _faults(measured: Measured, finding: Finding) -> Iterator[str]:

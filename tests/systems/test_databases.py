@@ -1,0 +1,67 @@
+"""The included databases fail where docs/found.md says so, and pass with their safe settings."""
+
+from dataclasses import replace
+
+import pytest
+
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.errors import PlanError
+from crosswind.harness.plan import Plan
+from crosswind.harness.run import run_plan
+from crosswind.nemesis.nemesis import Step
+from crosswind.nemesis.schedule import write
+from tests.required import lacking
+
+pytestmark = [pytest.mark.systems, pytest.mark.usefixtures("hosts")]
+
+CALM = {"rate": 20, "concurrency": 6}
+BUSY = {"rate": 200, "time_limit_s": 5}
+ALONE = {"nodes": 1, "time_limit_s": 5}
+# (system, workload, nemesis, options, the anomaly that must show, or None for a pass)
+QUICK = [
+    ("postgres", "txn", "power-off", BUSY | ALONE, None),
+    ("postgres:RepeatableRead", "txn", "none", {"rate": 1000, **ALONE}, "G2-item"),
+    ("postgres:NoSync", "set", "power-off", ALONE, "lost-element"),
+    ("redis:Cluster", "append", "none", BUSY, None),
+    ("redis:Cluster", "set", "isolate-leader", {}, "lost-element"),
+]
+LONG = [
+    ("postgres", "txn", "power-off,partition", {}, None),
+    ("postgres", "bank", "kill", ALONE, None),
+    ("postgres:Failover", "set", "partition", CALM, "lost-element"),
+    ("galera", "set", "power-off", CALM, None),
+    ("galera:NoFlush", "set", "power-off", CALM, "lost-element"),
+    ("galera", "append", "none", BUSY, "stale-read"),
+    ("galera:SyncWait", "append", "none", BUSY, None),
+    ("mongodb", "set", "partition", CALM, None),
+    ("mongodb:W1", "set", "partition", CALM, "lost-element"),
+    ("mongodb:Linearizable", "append", "partition", CALM, None),
+    ("rabbitmq", "queue", "partition", CALM | {"time_limit_s": 30}, None),
+    ("rabbitmq:Unconfirmed", "queue", "partition", CALM | {"time_limit_s": 30}, "lost-element"),
+]
+
+
+@pytest.mark.parametrize(
+    ("system", "workload", "nemesis", "options", "anomaly"),
+    [
+        pytest.param(*row, id="-".join(row[:3]), marks=[pytest.mark.long] * (row in LONG))
+        for row in QUICK + LONG
+    ],
+)
+def test_a_database_keeps_only_what_its_settings_promise(
+    system, workload, nemesis, options, anomaly, tmp_path
+):
+    nemeses = tuple(nemesis.split(","))
+    if nemesis == "isolate-leader":  # a run that is sure to draw this fault would take much longer
+        cut = Step(0, 1.0, "partition", "inject", nemesis, {"pick": 0.0, "of": "leader", "cannot": "hear"})
+        write([cut, replace(cut, at_s=9.0, action="heal")], tmp_path / "schedule.json")
+        nemeses, options = (), options | {"schedule": str(tmp_path / "schedule.json")}
+    try:
+        plan = Plan(workload, nemeses, 2, system=system, network="hosts", **options)
+    except PlanError as missing:
+        lacking(system.partition(":")[0].replace("postgres", "postgresql"), system, missing)
+    result = run_plan(plan, tmp_path)
+    said = [result.crash, *(verdict.summary for verdict in result.verdicts)]
+    assert result.validity is (Validity.NO if anomaly else Validity.YES), said
+    if anomaly:
+        assert anomaly in {found.kind for verdict in result.verdicts for found in verdict.anomalies}, said
