@@ -5,13 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.clusters.user.hosts import HostsCluster
 from crosswind.clusters.user.running import FAULTS
 from crosswind.harness import orchestrator
 from crosswind.harness.system import CLUSTERS as OF_USERS
 from crosswind.harness.system import supported
 
 # {how a user's class says where its nodes come from, or --cluster of the orchestrator: the kind of cluster}
-WAYS: dict[str, type[Any]] = {**OF_USERS, **CLUSTERS}
+WAYS: dict[str, type[Any]] = {"hosts": HostsCluster, **OF_USERS, **CLUSTERS}
 
 
 class Least:

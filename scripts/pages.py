@@ -54,7 +54,8 @@ finding repeats the run. Timing differs from run to run, so it may take several 
 
 # The columns of the table of faults.
 HEADINGS = {
-    "start": "your system",
+    "hosts": "your system on hosts",
+    "start": "your system behind proxies",
     "compose": "your Compose file",
     "nodes": "your running system",
     "local": "example: processes",

@@ -6,6 +6,7 @@ As root, `sh scripts/as-user.sh` before the command runs all rows as an ordinary
 import pytest
 
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.fault_matrix import faults
 from tests.systems.stores import described, on_hosts
 from tests.systems.test_broken_stores import (
     AROUND,
@@ -64,3 +65,7 @@ def test_the_broken_store_fails(scene, store, anomaly, tmp_path):
     result, said = run(scene, store, tmp_path, network="hosts")
     assert result.validity is Validity.NO, said
     assert anomaly & {found.kind for verdict in result.verdicts for found in verdict.anomalies}
+
+
+def test_every_fault_has_a_row():
+    assert {scene.nemesis for scene, *_ in ROWS} == set(faults("hosts"))

@@ -71,8 +71,8 @@ RUNS: dict[str, tuple[pytest.MarkDecorator | tuple[pytest.MarkDecorator, ...], d
     "nodes": (pytest.mark.slow, {"system": word_of(Switches)}),
     "local": (pytest.mark.long, {"cluster": "local"}),
 }
-# Those of these ways have tests elsewhere: below, and with the other tests of the Docker cluster.
-ELSEWHERE = ("simulator", "docker")
+# Those of these ways have tests elsewhere: below, with those of the Docker cluster, and in the table on hosts.
+ELSEWHERE = ("simulator", "docker", "hosts")
 
 
 @pytest.mark.parametrize("way", [pytest.param(way, marks=mark) for way, (mark, _) in RUNS.items()])
