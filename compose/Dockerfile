@@ -53,7 +53,7 @@ COPY --from=deps /site /opt/site
 FROM node AS control-plane
 COPY compose/__init__.py compose/
 COPY compose/node compose/node
-COPY crosswind/__init__.py crosswind/
+COPY crosswind/__init__.py crosswind/_moved.py crosswind/
 COPY system crosswind/system
 VOLUME /data
 CMD ["python", "-m", "compose.node.control_plane"]
@@ -63,7 +63,7 @@ COPY --from=worker-deps /worker-site /opt/worker-site
 ENV PYTHONPATH=/app:/opt/site:/opt/worker-site
 COPY compose/__init__.py compose/
 COPY compose/node/__init__.py compose/node/worker.py compose/node/
-COPY crosswind/__init__.py crosswind/
+COPY crosswind/__init__.py crosswind/_moved.py crosswind/
 COPY system crosswind/system
 USER 10001:10001
 CMD ["python", "-m", "compose.node.worker"]
@@ -71,9 +71,8 @@ CMD ["python", "-m", "compose.node.worker"]
 FROM node AS clients
 COPY compose/__init__.py compose/
 COPY compose/node compose/node
-COPY crosswind/__init__.py crosswind/
+COPY crosswind/__init__.py crosswind/_moved.py crosswind/
 COPY system crosswind/system
-COPY crosswind/_moved.py crosswind/
 COPY clusters crosswind/clusters
 CMD ["python", "-m", "compose.node.clients"]
 
