@@ -14,6 +14,7 @@ from crosswind.clusters.netns.hosts.switch import Switch
 from crosswind.clusters.netns.hosts.unix_sockets import UnixSockets
 from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Network
 from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.proxies import sockets
 from crosswind.clusters.proxies.harmless import Harmless
 from crosswind.clusters.user.local import DELAY_S, SystemCluster
 from crosswind.system.interface import Address, Node
@@ -55,9 +56,9 @@ class HostsCluster(HasNetwork, SystemCluster):
                 seed=self._seed,
             )
         said = getattr(self._system, "harmless", ())
-        harmless = Harmless([said] if isinstance(said, str) else said, self.layout.ports)
+        self._harmless = Harmless([said] if isinstance(said, str) else said, self.layout.ports)
         private = [self._data_dir / name for name in self.nodes]
-        self._sockets = UnixSockets(self._switch.unix_tables, private, harmless.unix)
+        self._sockets = UnixSockets(self._switch.unix_tables, private, self._harmless.unix)
         self._watching = asyncio.create_task(self._sockets.watch())
         book = {
             name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}
@@ -112,6 +113,34 @@ class HostsCluster(HasNetwork, SystemCluster):
     async def bypasses(self) -> list[str]:
         self._sockets.look()
         return list(self._sockets.seen.values())
+
+    async def unwatched(self) -> list[str]:
+        """Return a sentence for each TCP port without a name that another host has used within the last minute.
+
+        Packet faults reach such traffic, but no relay sees its exchanges.
+        """
+        from crosswind.clusters.relays import RELAY_PORTS  # with pyroute2
+
+        names = {end.addresses[0]: name for name, end in self._switch.ends.items()}
+        listening: set[tuple[str, int]] = set()
+        used: set[tuple[str, int]] = set()
+
+        def look(name: str) -> None:
+            listening.update((name, one.local[1]) for one in sockets.tcp(sockets.LISTENING))
+            for one in sockets.tcp(sockets.CONNECTED | sockets.ENDED):
+                if (other := names.get(one.remote[0], name)) != name:
+                    used.update([(name, one.local[1]), (other, one.remote[1])])
+
+        for name in names.values():
+            await asyncio.to_thread(self._switch.on_host, name, partial(look, name))
+        return [
+            f'{name} is called at port {port}; add it to its ports, or declare harmless = ("tcp:{port}",)'
+            for name, port in sorted(listening & used)
+            if name in self.nodes
+            and not (
+                port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port)
+            )
+        ]
 
     async def still_harmed(self) -> list[str]:
         return [*await super().still_harmed(), *await self._shaper.still_harmed()]

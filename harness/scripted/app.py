@@ -188,7 +188,11 @@ class App:
     def bypasses(self) -> list[str]:
         """Return a sentence for each way around the links that nodes were seen to take."""
         cluster = self._session.cluster
-        return self._session.loop.do(cluster.bypasses()) if hasattr(cluster, "bypasses") else []
+        around = self._session.loop.do(cluster.bypasses()) if hasattr(cluster, "bypasses") else []
+        return [
+            *around,
+            *(self._session.loop.do(cluster.unwatched()) if hasattr(cluster, "unwatched") else []),
+        ]
 
     # Checks.
 

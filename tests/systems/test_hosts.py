@@ -202,10 +202,15 @@ def test_a_script_hits_exchanges_and_packets(hosts):
         with urlopen(f"http://{at}/", timeout=timeout_s) as answer:
             return answer.status
 
-    with crosswind.start(web=web, network="hosts") as app:
+    unnamed = crosswind.Program("{python} -m http.server 81", ready="Serving")
+    with crosswind.start(web=web, unnamed=unnamed, network="hosts") as app:
+        assert get() == 200 and app.bypasses() == []
+        assert get(at="unnamed:81") == 200 and "unnamed is called at port 81" in app.bypasses()[0]
         with app.fault("lose-reply", "client", "web", at="GET"), pytest.raises(ConnectionError):
             get()
-        assert "10.77.0.100 - - " in app.output("web")  # it was served, and the server saw the true caller
+        assert (
+            app.output("web").count("10.77.0.100 - - ") == 2
+        )  # it was served, and the server saw the true caller
         with app.partition("client", "web"):
             assert get(at=app.address("web", direct=True)) == 200
             with pytest.raises(OSError, match="timed out"):

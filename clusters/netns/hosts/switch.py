@@ -62,11 +62,19 @@ class Switch:
         """Connect to a node's ports from its own host, where no fault is in the way. Raises OSError."""
 
         def connect() -> None:
-            namespaces.join(self.ends[node].namespace)
             for port in ports:
                 socket.create_connection((self.ends[node].addresses[0], port), timeout=1).close()
 
-        _in_new_thread(connect)
+        self.on_host(node, connect)
+
+    def on_host(self, name: str, work: Callable[[], None]) -> None:
+        """Call a function in the network of a node, or of the clients."""
+
+        def joined() -> None:
+            namespaces.join(self.ends[name].namespace)
+            work()
+
+        _in_new_thread(joined)
 
     def _claim(self) -> None:
         """Take the clients' host: an abstract socket's name exists once in each network namespace."""
