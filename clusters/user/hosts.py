@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import partial
+from ipaddress import ip_address
 from typing import Any
 
 from crosswind.clusters.facts import Facts
@@ -115,32 +116,26 @@ class HostsCluster(HasNetwork, SystemCluster):
         return list(self._sockets.seen.values())
 
     async def unwatched(self) -> list[str]:
-        """Return a sentence for each TCP port without a name that another host has used within the last minute.
+        """Return a sentence for each TCP port without a name that other hosts can reach.
 
         Packet faults reach such traffic, but no relay sees its exchanges.
         """
         from crosswind.clusters.relays import RELAY_PORTS  # with pyroute2
 
-        names = {end.addresses[0]: name for name, end in self._switch.ends.items()}
-        listening: set[tuple[str, int]] = set()
-        used: set[tuple[str, int]] = set()
+        said: list[str] = []
 
         def look(name: str) -> None:
-            listening.update((name, one.local[1]) for one in sockets.tcp(sockets.LISTENING))
-            for one in sockets.tcp(sockets.CONNECTED | sockets.ENDED):
-                if (other := names.get(one.remote[0], name)) != name:
-                    used.update([(name, one.local[1]), (other, one.remote[1])])
+            bound = (one.local for one in sockets.tcp(sockets.LISTENING))
+            for port in sorted({port for host, port in bound if not ip_address(host).is_loopback}):
+                if not (
+                    port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port)
+                ):
+                    remedy = f'add it to its ports, or declare harmless = ("tcp:{port}",)'
+                    said.append(f"{name} listens at port {port}, which is not watched; {remedy}")
 
-        for name in names.values():
+        for name in self.nodes:
             await asyncio.to_thread(self._switch.on_host, name, partial(look, name))
-        return [
-            f'{name} is called at port {port}; add it to its ports, or declare harmless = ("tcp:{port}",)'
-            for name, port in sorted(listening & used)
-            if name in self.nodes
-            and not (
-                port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port)
-            )
-        ]
+        return said
 
     async def still_harmed(self) -> list[str]:
         return [*await super().still_harmed(), *await self._shaper.still_harmed()]

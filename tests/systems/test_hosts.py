@@ -204,13 +204,11 @@ def test_a_script_hits_exchanges_and_packets(hosts):
 
     unnamed = crosswind.Program("{python} -m http.server 81", ready="Serving")
     with crosswind.start(web=web, unnamed=unnamed, network="hosts") as app:
-        assert get() == 200 and app.bypasses() == []
-        assert get(at="unnamed:81") == 200 and "unnamed is called at port 81" in app.bypasses()[0]
+        (gap,) = app.bypasses()
+        assert gap.startswith("unnamed listens at port 81")
         with app.fault("lose-reply", "client", "web", at="GET"), pytest.raises(ConnectionError):
             get()
-        assert (
-            app.output("web").count("10.77.0.100 - - ") == 2
-        )  # it was served, and the server saw the true caller
+        assert "10.77.0.100 - - " in app.output("web")  # it was served, and the server saw the true caller
         with app.partition("client", "web"):
             assert get(at=app.address("web", direct=True)) == 200
             with pytest.raises(OSError, match="timed out"):

@@ -1,7 +1,7 @@
 """Reproduces the findings on applications in docs/found.md. A test that fails is a finding.
 
 pip install dramatiq rq dbos
-pytest -n 0 -s scripts/applications/findings.py -k dramatiq
+pytest -n 0 -s tests/findings/findings.py -k dramatiq
 """
 
 from contextlib import suppress
