@@ -231,6 +231,7 @@ class Cluster:
     nodes = tuple(f"node-{number}" for number in range(1, 7))
     ports = {"redis": 6379}
     requires = {"redis-server": "apt-get install redis-server", "redis-cli": "apt-get install redis-tools"}
+    timeout_s = 8.0  # a new client first fetches and parses the list of all commands
     failover_s = 3.0
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
