@@ -37,7 +37,7 @@ LONG = [
     ("mongodb:W1", "set", "partition", CALM, "lost-element"),
     ("mongodb:Linearizable", "append", "partition", CALM, None),
     ("rabbitmq", "queue", "partition", CALM | {"time_limit_s": 30}, None),
-    ("rabbitmq:Unconfirmed", "queue", "partition", CALM | {"time_limit_s": 30}, "lost-element"),
+    ("rabbitmq:Unconfirmed", "queue", "partition", CALM, "lost-element"),
 ]
 
 
