@@ -15,5 +15,5 @@ app.conf.broker_transport_options = {
 
 
 @app.task
-def invoice(path):
+def invoice(path: str) -> None:
     Path(path).touch()

@@ -9,7 +9,7 @@ DATABASE = os.environ["DATABASE"]
 IDEMPOTENT = os.environ["IDEMPOTENT"] == "True"
 
 
-def charge(order):
+def charge(order: str) -> bool:
     key = order if IDEMPOTENT else None  # NULL conflicts with nothing
     for _ in range(3):
         try:
@@ -22,7 +22,7 @@ def charge(order):
 
 
 class Handler(BaseHTTPRequestHandler):
-    def do_POST(self):
+    def do_POST(self) -> None:
         self.send_response(204 if charge(self.path.removeprefix("/pay/")) else 503)
         self.end_headers()
 
