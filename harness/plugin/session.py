@@ -23,6 +23,7 @@ from crosswind.harness.plugin.options import given, plans
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.record import LATEST, RecordError
 from crosswind.reports.text import failure, run_table
+from crosswind.reports.words import visible
 from crosswind.workloads.answers import ShapeError
 
 # The first part of a run's node id, where other tests have their file.
@@ -145,6 +146,9 @@ class RunSession:
             elif None not in networks:
                 terminalreporter.write_line(f"network: {networks.pop()}")
             terminalreporter.write_line(run_table(rows, terminalreporter._tw.fullwidth))
+            for row in rows:
+                for warning in row["warnings"]:
+                    terminalreporter.write_line(f"warning: {row['run']}: {visible(warning)}")
 
 
 def _temporary(config: pytest.Config) -> str:
@@ -225,6 +229,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
         "run": result.plan.id,
         "network": result.plan.network,
         "verdict": result.validity.value,
+        "warnings": [warning for verdict in result.verdicts for warning in verdict.warnings],
         **result.counts,
         "leader_changes": result.leader_changes,
         "duration_s": result.duration_s,
