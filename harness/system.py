@@ -87,8 +87,6 @@ class Subject(System[Described]):
         with self._refusing():
             self.system = load(word)
             self.options = Options.of(self.system)
-        if self.options.consistency is not None:
-            known("consistency", self.options.consistency, list(MODELS))
         self.backend = backend_of(self.system)
         self.has_networks = is_local(self.system)
 
@@ -209,6 +207,8 @@ class Subject(System[Described]):
 
     def _check_workload(self, plan: Plan) -> None:
         word = plan.workload
+        if word == "txn" and self.options.consistency is not None:
+            known("consistency", self.options.consistency, list(MODELS))
         if is_own(word):
             own = load(word, WORKLOAD)
             if not (hasattr(own, "check") or hasattr(own, "model") or plan.checks):

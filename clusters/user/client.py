@@ -80,7 +80,7 @@ class UserClient:
         self._is_async = any(
             inspect.iscoroutinefunction(getattr(make, name, None))
             for name in dir(make)
-            if not name.startswith("_")
+            if name in vars(make) or not name.startswith("_")
         )
 
     @property

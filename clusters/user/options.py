@@ -45,13 +45,14 @@ class Options:
         delivery = getattr(system, "delivery", None)
         if delivery not in (None, *DELIVERIES):
             raise ClusterError(f"delivery is {delivery!r}; expected {' or '.join(map(repr, DELIVERIES))}")
+        consistency = getattr(system, "consistency", None)
         return cls(
             failover_s=failover_s,
             start_s=_seconds(system, "start_s"),
             timeout_s=_seconds(system, "timeout_s") or TIMEOUT_S,
             catch_up_s=_seconds(system, "catch_up_s") or max(CATCH_UP_S, 5 * (failover_s or 0)),
             delivery=delivery,
-            consistency=getattr(system, "consistency", None),
+            consistency=None if consistency is None else str(consistency),
             _uncertain=_exceptions(system, "uncertain"),
             _failed=_exceptions(system, "failed"),
         )
