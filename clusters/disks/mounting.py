@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import shutil
 import socket
@@ -144,7 +145,12 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
         is_ours = uid == 0 or f",user_id={uid}," in options
         if kind == KIND and is_ours and not lives(path):
             way: Way = Direct(private=False) if uid == 0 else Helped()
-            way.unmount(path)
+            try:
+                way.unmount(path)
+            except OSError as error:
+                if error.errno in (errno.EINVAL, errno.ENOENT):  # another process has removed it meanwhile
+                    continue
+                raise
             removed.append(path)
     return removed
 
