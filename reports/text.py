@@ -130,7 +130,9 @@ def _table(rows: Sequence[Row]) -> list[str]:
     left = WIDTH - 6 - sum(max(len(cell[at]) for cell in cells) for at in (0, 1)) if cells else 0
     for row, cell in zip(rows, cells, strict=True):
         ended = f": {words.shorten(row.outcome, _OUTCOME_WIDTH)}" if row.name and row.outcome else ""
-        cell.append(words.without_middle(row.what, left - len(ended)) + ended)
+        # Without its middle, a transaction would show one key with the list of another.
+        fitted = words.shorten if "; " in row.what else words.without_middle
+        cell.append(fitted(row.what, left - len(ended)) + ended)
     return [f"  {line}" for line in _aligned(cells, right=(0,))] if cells else []
 
 
