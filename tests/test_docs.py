@@ -9,7 +9,7 @@ import pytest
 
 import crosswind
 from crosswind.checkers import CHECKERS
-from crosswind.harness.cli import COMMANDS
+from crosswind.harness.cli import COMMANDS, main
 from crosswind.harness.plugin.options import OPTIONS
 from crosswind.harness.system import subject
 from crosswind.nemesis import NEMESES
@@ -55,8 +55,17 @@ def test_every_flag_is_explained() -> None:
         assert f"`--{option.name}`" in RUNS, option.name
 
 
-def test_the_readme_shows_real_output() -> None:
-    assert not re.search(r"@[A-Z]+@", README)
+def test_the_readme_shows_what_judge_prints(tmp_path, capsys):
+    calls = [("add", 1, 1), ("read", "nil", "[1]"), ("read", "nil", "[]")]
+    lines = [
+        f"{{:process {process} :type :{kind} :f :{f} :value {value}}}\n"
+        for process, (f, *values) in enumerate(calls)
+        for kind, value in zip(("invoke", "ok"), values, strict=True)
+    ]
+    (tmp_path / "history.edn").write_text("".join(lines))
+    assert main(["judge", str(tmp_path / "history.edn"), "--model", "set-full", "--explain"]) == 1
+    explanation = capsys.readouterr().out.partition("\n")[2]
+    assert explanation and explanation in README, explanation
 
 
 def anchors(page):
