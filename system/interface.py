@@ -1,4 +1,4 @@
-"""The values that Crosswind and a system's class exchange. docs/your-system.md describes the class itself."""
+"""The values that Crosswind and a system's class exchange. docs/system-class.md describes the class itself."""
 
 from __future__ import annotations
 

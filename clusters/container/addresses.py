@@ -1,4 +1,4 @@
-"""Where containers are in the network. facts: a container as `docker inspect` shows it."""
+"""The network addresses of containers. facts: a container as `docker inspect` shows it."""
 
 from __future__ import annotations
 

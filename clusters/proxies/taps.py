@@ -69,7 +69,7 @@ class Losing:
 
 
 class Taps:
-    """What the taps of one cluster share: the faults that wait, and the log.
+    """The shared state of all taps of one cluster: the faults that wait, and the log.
 
     naming: whether exchanges are parsed, which traps and the log need. kill: ends a node at once
     """

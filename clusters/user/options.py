@@ -18,7 +18,7 @@ TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What docs/your-system.md describes under these names. None: the system does not say."""
+    """The options of a system, as docs/system-class.md lists them. None: the system does not say."""
 
     failover_s: float | None
     start_s: float | None

@@ -20,7 +20,7 @@ TMP, RUN, SHARED_MEMORY = Path("/tmp"), Path("/run"), Path("/dev/shm")
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """Where a node starts. The methods run between fork and exec, and raise OSError.
+    """The host of one node. The methods run between fork and exec, and raise OSError.
 
     joins:     the paths of its network namespace, and of the mount namespace that has its disk
     directory: its working directory

@@ -14,7 +14,7 @@ ECHO = {IPPROTO_ICMP: (8, 0), IPPROTO_ICMPV6: (128, 129)}
 
 
 class Headers:
-    """What the beginning of a packet of `size` bytes says.
+    """The parsed headers of a packet of `size` bytes.
 
     payload:    the bytes of the system's data
     flow:       the same for all packets in one direction of a TCP connection; empty for other protocols
@@ -39,7 +39,7 @@ class Headers:
 
     @property
     def says_something(self) -> bool:
-        """Whether a program caused the packet: it is a datagram, has data, or opens a connection."""
+        """Return whether a program caused the packet: it is a datagram, has data, or opens a connection."""
         return bool(self.payload or self.flags & SYN or not self.flow)
 
     @property

@@ -144,7 +144,7 @@ def _is_like(value: Any, default: Any) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """What a simulated run has besides its plan. inside: checked at every step, not only by its clients."""
+    """The extra settings of a simulated run. inside: checked at every step, not only by its clients."""
 
     knobs: Knobs
     workers: bool = True

@@ -1,4 +1,4 @@
-"""What the parsers read from. A parser is a generator that yields whenever it needs more bytes."""
+"""The input of the parsers. A parser is a generator that yields whenever it needs more bytes."""
 
 from __future__ import annotations
 
