@@ -12,16 +12,18 @@ import contextvars
 import math
 import threading
 import time
-from collections.abc import Callable, Coroutine, Generator, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.affinity import Affinity
 
 WATCH_EVERY_S = 0.02
 # While so many threads are left behind, calls time out without being made.
 MOST_LEFT_BEHIND = 1000
 IN_THREAD = contextvars.ContextVar("in_thread", default=False)
+_NAME = "client"
 
 Work = Coroutine[Any, Any, None]
 
@@ -65,6 +67,12 @@ async def run_in_threads(works: Iterable[Work]) -> None:
     await _Threads().run(works)
 
 
+def _native_ids() -> Iterator[int]:
+    for thread in threading.enumerate():
+        if thread.name == _NAME and thread.native_id:
+            yield thread.native_id
+
+
 class _Threads:
     def __init__(self) -> None:
         self._turn = threading.Lock()
@@ -95,12 +103,15 @@ class _Threads:
             unstarted = [work for work in list(self._unfinished) if not self._start(work, None)]
         for work in unstarted:
             self._drive(work, asyncio.CancelledError())
+        affinity = Affinity()
         while self._unfinished:
             time.sleep(WATCH_EVERY_S)
             now_s = time.monotonic()
             for call in self._in_flight.copy():
                 if self._errors or call.deadline_s <= now_s:
                     self._interrupt(call)
+            affinity.adjust(_native_ids())
+        affinity.release()
 
     def _interrupt(self, call: Blocking) -> None:
         returned = call.returned = Future()
@@ -115,7 +126,7 @@ class _Threads:
 
     def _start(self, work: Work, error: BaseException | None) -> bool:
         try:
-            threading.Thread(target=self._drive, args=(work, error), name="client", daemon=True).start()
+            threading.Thread(target=self._drive, args=(work, error), name=_NAME, daemon=True).start()
         except RuntimeError as refusal:
             self._errors.append(ClusterError(f"no thread for a client ({refusal}); lower --concurrency"))
             return False

@@ -1,0 +1,52 @@
+"""Pins the clients' threads to one core while the GIL limits them.
+
+Only one of them runs at a time anyway. On several cores, each hand-over of the GIL wakes another core, whose cache is
+cold. Threads that mostly wait, or that compute in parallel outside the GIL, keep all cores.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import time
+from collections.abc import Iterable
+
+SAMPLE_S = 0.25
+# In cores that the process uses. System calls run outside the GIL, so it can be more than one.
+GIL_BOUND = (0.9, 1.3)
+# Below this the load has eased, or another program wants the same core.
+STAYS_PINNED = 0.7
+
+
+class Affinity:
+    """The cores of one load's threads. Outside Linux it does nothing."""
+
+    def __init__(self) -> None:
+        self._allowed = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
+        self._pinned: set[int] = set()
+        self._wall_s, self._cpu_s = time.monotonic(), time.process_time()
+
+    def adjust(self, threads: Iterable[int]) -> None:
+        """Pin or release the threads with these native ids, by the CPU time since the last sample."""
+        wall_s = time.monotonic()
+        if len(self._allowed) < 2 or wall_s < self._wall_s + SAMPLE_S:
+            return
+        cpu_s = time.process_time()
+        busy = (cpu_s - self._cpu_s) / (wall_s - self._wall_s)
+        self._wall_s, self._cpu_s = wall_s, cpu_s
+        if not (STAYS_PINNED if self._pinned else GIL_BOUND[0]) <= busy <= GIL_BOUND[1]:
+            self.release()
+            return
+        self._pinned = self._pinned or {ctypes.CDLL(None).sched_getcpu()} & self._allowed
+        for thread in threads:
+            with contextlib.suppress(OSError):  # it has ended, or a sandbox forbids this
+                os.sched_setaffinity(thread, self._pinned)
+
+    def release(self) -> None:
+        """Give all cores back, also to the threads that have inherited the one core."""
+        pinned, self._pinned = self._pinned, set()
+        for thread in map(int, os.listdir("/proc/self/task")) if pinned else ():  # noqa: PTH208
+            with contextlib.suppress(OSError):
+                if os.sched_getaffinity(thread) == pinned:
+                    os.sched_setaffinity(thread, self._allowed)
