@@ -9,6 +9,7 @@ itself, which a second algorithm has checked.
 from __future__ import annotations
 
 import re
+from bisect import insort
 from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -27,7 +28,7 @@ from crosswind.checkers.models import register
 from crosswind.checkers.models.append import APPEND
 from crosswind.checkers.models.register import CAS_REGISTER, Unwritten, zones
 from crosswind.checkers.table import Calls
-from crosswind.checkers.verdict import Anomaly, Validity, Verdict, conclude, worst
+from crosswind.checkers.verdict import ANOMALIES_NAMED, Anomaly, Validity, Verdict, conclude, worst
 from crosswind.checkers.words import asker, count, name_call, shown
 from crosswind.checkers.words import operation as operation_named
 
@@ -89,8 +90,7 @@ def linearizable(
     refusals = [(one.key, one.refusal) for one in judged if one.refusal]
     wrong = [one for one in judged if one.decision.validity is Validity.NO]
     if len(wrong) > _CORES:  # the contradictions that showed first are explained: a report begins with them
-        each_s = min(_SORT_S, limits.left_s() / 4) / len(wrong)
-        wrong.sort(key=lambda one: _showed_at(one, Limits.of(each_s)))
+        wrong = _earliest_first(wrong, min(_SORT_S, limits.left_s() / 4) / len(wrong))
     anomalies = _altered_writes(judged)
     judged_again: Counter[str] = Counter()
     for number, one in enumerate(wrong):
@@ -234,6 +234,19 @@ def _core(
     if small:
         return core(model, operations, lambda part: decide(model, part, limits), decision.culprits, limits)
     return Core(tuple(decision.culprits), False, "", "no order explains its operations", decision.kind)
+
+
+def _earliest_first(wrong: Sequence[_Judged], each_s: float) -> list[_Judged]:
+    """Sort objects by the time at which they became invalid, as far as a verdict can name them."""
+    named = ANOMALIES_NAMED + _CORES  # a second judge may refute the cores
+    timed: list[tuple[float, int]] = []
+    later = []
+    for at, one in enumerate(wrong):
+        if len(timed) >= named and timed[named - 1][0] < min(one.calls.invoked("time_ns")):
+            later.append(one)
+        else:
+            insort(timed, (_showed_at(one, Limits.of(each_s)), at))
+    return [wrong[at] for _, at in timed] + later
 
 
 def _showed_at(one: _Judged, limits: Limits) -> float:

@@ -121,6 +121,18 @@ def test_the_contradiction_that_showed_first_is_explained() -> None:
     assert len(anomalies) == 20 and first.message.startswith("r19: Read #40 (process 19) returned nil, but")
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_of_many_wrong_objects_the_earliest_are_named(seed: int) -> None:
+    rng = Random(seed)
+    read_at = {key: 100 * (key + rng.randrange(1, 40)) + key for key in range(90)}
+    lost = [write(key, f"r{key}", 1, 100 * key, 100 * key + 1) for key in read_at]
+    lost += [read(key, f"r{key}", None, at, at + 1) for key, at in read_at.items()]
+    verdict = judged(*lost)
+    named = [anomaly.message.partition(":")[0] for anomaly in verdict.anomalies]
+    assert named == [f"r{key}" for key in sorted(read_at, key=read_at.__getitem__)[:20]]
+    assert sum(verdict.evidence["anomalies"].values()) == 90
+
+
 def test_values_of_different_types_are_different() -> None:
     assert judged(write(1, "r", 1, 0, 10), read(2, "r", True, 20, 30)).valid is Validity.NO
 
