@@ -31,17 +31,20 @@ class _Guard:
     def __init__(self) -> None:
         self._ceiling = math.inf
         self._resident = 0
-        self._limit = 0
+        self._limit = self._start = 0
 
     @contextmanager
-    def limited(self, limit_bytes: int) -> Iterator[None]:
-        """Raise MemoryLimit in the block when the process reaches the limit. Only the main thread can be limited."""
+    def limited(self, limit_bytes: int, *, resume: bool = False) -> Iterator[None]:
+        """Raise MemoryLimit in the block when the process reaches the limit. Only the main thread can be limited.
+
+        resume: the memory that the previous block took counts too"""
         if threading.current_thread() is not threading.main_thread():
             yield
             return
         self._limit, self._resident = limit_bytes, _resident_bytes()
-        left = _SHARE * limit_bytes - min(self._resident, _INTERPRETER_BYTES)
-        self._ceiling = self._resident + max(left, _INTERPRETER_BYTES)
+        self._start = self._start if resume else self._resident
+        left = _SHARE * limit_bytes - min(self._start, _INTERPRETER_BYTES)
+        self._ceiling = self._start + max(left, _INTERPRETER_BYTES)
         before = signal.signal(signal.SIGVTALRM, lambda *_: self.expect_room(0))
         signal.setitimer(signal.ITIMER_VIRTUAL, _LOOK_EVERY_S, _LOOK_EVERY_S)
         try:

@@ -8,6 +8,7 @@ import shlex
 import sys
 import time
 from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -82,7 +83,7 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
     else:
         _print_text(judged, options)
     if options.html is not None:
-        _write(judged, options.html)
+        _write(judged, options)
     return files.EXIT_CODES[worst(verdicts)]
 
 
@@ -138,17 +139,25 @@ def _report_file(judged: Judged, options: argparse.Namespace) -> None:
     meta = {"id": judged.path.name, "model": options.model, "command": command}
     model = LINEAR_MODELS.get(options.model) if options.initial is None else None
     _write(
-        Run(judged.path, meta, judged.history.unpacked(), (judged.verdict,)),
-        options.html,
+        Run(judged.path, meta, judged.history, (judged.verdict,)),
+        options,
         Objects(model, options.keyed) if model is not None else None,
     )
 
 
-def _write(judged: Run, page: Path, objects: Objects | None = None) -> None:
+def _write(judged: Run, options: argparse.Namespace, objects: Objects | None = None) -> None:
     """Write the page. Raises OptionError if it cannot be written."""
-    from crosswind.reports.html import render
+    page = options.html
+    try:
+        with MEMORY.limited(options.memory, resume=True) if options.memory else nullcontext():
+            from crosswind.reports.html import render
 
-    text = render(judged, objects=objects, into=page.resolve().parent)
+            judged = replace(judged, history=judged.history.unpacked())
+            text = render(judged, objects=objects, into=page.resolve().parent)
+    except MemoryLimit:
+        raise OptionError(
+            f"--html {page}: the report takes more than {options.memory / 1e6:g} MB of memory; raise --memory"
+        ) from None
     try:
         page.write_text(text, encoding="utf-8", errors="backslashreplace")
     except OSError as error:

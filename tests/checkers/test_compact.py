@@ -168,3 +168,26 @@ def test_the_memory_limit_holds_while_a_file_is_read(line, around, gap, tmp_path
     assert "more than 100 MB of memory; allow more, such as --memory" in refused
     assert judged.startswith(f"{small}  vacuous  ")
     assert int(peak_kb) < 110_000
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.parametrize(("operations", "fits"), [(10, True), (150_000, False)])
+def test_the_memory_limit_holds_while_the_report_is_written(operations, fits, tmp_path):
+    file, page = tmp_path / "history.edn", tmp_path / "report.html"
+    steps = [(kind, key) for key in range(operations) for kind in ("invoke", "ok")]
+    file.write_text(
+        "".join(
+            f"{{:process 0, :type :{kind}, :f :write, :value [{key // 50} {key}]}}\n" for kind, key in steps
+        )
+    )
+    program = PEAK.replace("checkers.cli", "harness.cli")
+    words = ["judge", file, "--model=register", "--memory=150MB", "--html", page]
+    done = subprocess.run(
+        [sys.executable, "-c", program, *words], capture_output=True, text=True, check=False
+    )
+    judged, peak_kb = done.stdout.splitlines()
+    assert judged.startswith(f"{file}  vacuous  ")
+    assert (done.returncode, page.exists()) == (3 if fits else 64, fits)
+    assert fits or done.stderr.endswith("more than 150 MB of memory; raise --memory\n")
+    assert int(peak_kb) < 155_000
