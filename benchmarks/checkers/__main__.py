@@ -21,7 +21,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from benchmarks.checkers.commands import Measured, build_porcupine, crosswind, porcupine
-from benchmarks.checkers.recording import SOURCES, history
+from benchmarks.checkers.recording import SOURCES, VALUES, history, with_few_values
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs" / "benchmarks" / "checkers.md"
@@ -36,9 +36,9 @@ HEAD = (
     "Porcupine",
     "our speed",
 )
-ROUNDS = 3
+ROUNDS = 5
 # A command that takes longer runs only once.
-LONG_S = 3.0
+LONG_S = 5.0
 
 
 def main() -> int:
@@ -59,16 +59,21 @@ def main() -> int:
     cases = [(source, size) for source in SOURCES for size in source.sizes if size <= options.up_to]
     # A child's peak memory starts at its parent's, so this process must stay small.
     with ProcessPoolExecutor(1) as other:
-        paths = [other.submit(history, *case, options.cache).result() for case in cases]
+        rows = [(*case, "", other.submit(history, *case, options.cache).result()) for case in cases]
+        rows += [
+            (source, size, f", {VALUES} values", other.submit(with_few_values, path).result())
+            for source, size, _, path in rows
+            if source == SOURCES[0]
+        ]
     program = build_porcupine(options.cache)
     lines, differ = [_line(HEAD), _line(["---"] * len(HEAD))], False
     print(*lines, sep="\n")
-    for (source, size), path in zip(cases, paths, strict=True):
+    for source, size, remark, path in rows:
         ours = [partial(crosswind, source.model, path, compiled=compiled) for compiled in (False, True)]
         found = _medians([*ours, partial(porcupine, program, source.model, path)])
         verdicts = sorted({one.verdict for one in found if one.decided})
         differ |= len(verdicts) > 1
-        what = (f"{source.system}, {source.workload}", source.nemesis, source.clients, f"{size:,}")
+        what = (f"{source.system}, {source.workload}{remark}", source.nemesis, source.clients, f"{size:,}")
         lines.append(_line([*what, " and ".join(verdicts), *found, speed(found[0], found[2])]))
         print(lines[-1], flush=True)
     go = subprocess.check_output(["go", "env", "GOVERSION"], text=True).strip()

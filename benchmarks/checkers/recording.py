@@ -10,10 +10,12 @@ import tempfile
 import time
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 SEED = 1
+VALUES = 5
 _LONGEST_S = 1200
 # A run goes on for so many more operations than are kept, so that its end does not show.
 _MARGIN = 1000
@@ -77,6 +79,21 @@ def cut(whole: Path, size: int, into: Path) -> None:
         invoked = sorted(op["time_ns"] for op in ops if op["type"] == "invoke" and op["process"] != "nemesis")
         lines.seek(0)
         kept.writelines(line for line in lines if msgspec.json.decode(line)["time_ns"] <= invoked[size - 1])
+
+
+def with_few_values(path: Path) -> Path:
+    """Return a copy of a history of registers with each value modulo VALUES. A valid one stays valid."""
+
+    def reduced(value: Any) -> Any:
+        return (
+            [*map(reduced, value)] if type(value) is list else value % VALUES if type(value) is int else value
+        )
+
+    into = path.with_stem(f"{path.stem}-few")
+    with path.open("rb") as lines, into.open("wb") as copy:
+        for op in map(msgspec.json.decode, lines):
+            copy.write(msgspec.json.encode(op | {"value": reduced(op["value"])}) + b"\n")
+    return into
 
 
 def _record(source: Source, folder: Path) -> Path:

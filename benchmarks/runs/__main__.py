@@ -13,13 +13,13 @@ from itertools import islice
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.runs import bare
+from benchmarks.runs import bare, costly
 from benchmarks.runs.commands import Run, measure, print_head, print_row, run
 
 REDIS = "--system=redis --nodes=1 --nemesis=none"
 # Version 0.2.0, which `crosswind judge` is compared with.
 EARLIER = "7cc0262"
-SPARE = 1.15  # a run is set in seconds, and must reach its number of operations
+SPARE = 1.25  # a run is set in seconds, and must reach its number of operations
 LIMIT_MB = 150
 
 Row = tuple[str, str, str, bool]  # what, measured, target, and whether that is met
@@ -41,10 +41,14 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
     bare_rate = bare.rate(10 * scale, folder)
     middle = registers(400_000 * scale * SPARE / first.rate, folder)
     bare_rate = (bare_rate + bare.rate(10 * scale, folder)) / 2
+    pinned_rate = bare.rate(10 * scale, folder, pinned=True)
     share = middle.rate / bare_rate
     yield (
         f"operations a second, beside a bare loop with the same client and {bare.THREADS} threads",
-        f"{share:.2f} ({middle.rate:,.0f} of {bare_rate:,.0f})",
+        (
+            f"{share:.2f} ({middle.rate:,.0f} of {bare_rate:,.0f});"
+            f" {middle.rate / pinned_rate:.2f} if the loop is pinned to one core too"
+        ),
         "0.5",
         share >= 0.5,
     )
@@ -54,15 +58,27 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
         "5 s at 400,000",
         middle.after_load_s <= 5 and middle.operations >= 400_000,
     )
+    yield client_processes(folder)
     yield sets(folder)
     long = registers(5_000_000 * scale * SPARE / middle.rate, folder)
     yield (
         "memory of a `register` run",
-        f"{long.command.peak_mb:.0f} MB at {long.operations:,} operations",
+        f"{long.command.peak_mb:.0f} MB at {long.operations:,} operations (verdict after {long.after_load_s:.0f} s)",
         "under 400 MB at 5 million",
         long.command.peak_mb < 400 and long.operations >= 5_000_000,
     )
     yield from judging(long, round(1_000_000 * scale), folder)
+
+
+def client_processes(folder: Path) -> Row:
+    flags = f"--system={costly.__file__}:Costly --workload=register --rate=max"
+    one, two = (passing(flags + more, folder).rate for more in ("", " --client-processes=2"))
+    return (
+        "a client that computes for about 1 ms, with `--client-processes=2`",
+        f"{two / one:.1f} times the rate ({two:,.0f} and {one:,.0f})",
+        "faster than without",
+        two > one,
+    )
 
 
 def sets(folder: Path) -> Row:
@@ -85,6 +101,7 @@ def judging(done: Run, operations: int, folder: Path) -> Iterator[Row]:
     subprocess.run(["git", "archive", "-o", folder / "earlier.tar", EARLIER], check=True)
     shutil.unpack_archive(folder / "earlier.tar", earlier)
     words = ["crosswind", "judge", str(file), "--model=cas-register", "--budget=10m"]
+    measure(words, earlier)  # its first use compiles
     now, then = measure(words, folder), measure(words, earlier)  # Python imports from its folder first
     if now.code or then.code:
         sys.exit(f"crosswind judge did not say yes:\n{now.output}{then.output}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import subprocess
 import time
@@ -23,8 +24,9 @@ class Client(Redis.Client):
         self.connection = Connection(address)
 
 
-def rate(length_s: float, folder: Path) -> float:
-    """Start one Redis server on loopback, and return the operations a second."""
+def rate(length_s: float, folder: Path, *, pinned: bool = False) -> float:
+    """Start one Redis server on loopback, and return the operations a second. pinned: all threads on one core"""
+    cores = {max(os.sched_getaffinity(0))} if pinned else os.sched_getaffinity(0)
     with socket.create_server(("127.0.0.1", 0)) as free:
         port = free.getsockname()[1]
     words = f"redis-server --bind 127.0.0.1 --port {port} --appendonly yes".split()
@@ -33,7 +35,7 @@ def rate(length_s: float, folder: Path) -> float:
             next(line for line in server.stdout or () if b"Ready to accept" in line)
             clients = [Client(Address(f"127.0.0.1:{port}")) for _ in range(THREADS)]
             until_s = time.monotonic() + length_s
-            with ThreadPoolExecutor(THREADS) as pool:
+            with ThreadPoolExecutor(THREADS, initializer=os.sched_setaffinity, initargs=(0, cores)) as pool:
                 return sum(pool.map(_loop, clients, range(THREADS), [until_s] * THREADS)) / length_s
         finally:
             server.kill()
