@@ -11,24 +11,26 @@ import sys
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
+from statistics import mean
 from tempfile import TemporaryDirectory
 
 from benchmarks.runs import bare, costly
 from benchmarks.runs.commands import Run, measure, print_head, print_row, run
 
-REDIS = "--system=redis --nodes=1 --nemesis=none"
+ROUNDS = 5
 # Version 0.2.0, which `crosswind judge` is compared with.
 EARLIER = "7cc0262"
-SPARE = 1.25  # a run is set in seconds, and must reach its number of operations
+SPARE = 1.2  # a run is set in seconds, and must reach its number of operations
 LIMIT_MB = 150
 
 Row = tuple[str, str, str, bool]  # what, measured, target, and whether that is met
 
 
-def passing(flags: str, folder: Path) -> Run:
-    done = run(f"{REDIS} {flags}", folder)
+def passing(flags: str, folder: Path, system: str = "redis") -> Run:
+    flags = f"--system={system} --nodes=1 --nemesis=none {flags}"
+    done = run(flags, folder)
     if done.command.code:
-        sys.exit(f"pytest {REDIS} {flags} did not pass:\n{done.command.output}")
+        sys.exit(f"pytest {flags} did not pass:\n{done.command.output}")
     return done
 
 
@@ -37,21 +39,22 @@ def registers(length_s: float, folder: Path) -> Run:
 
 
 def rows(scale: float, folder: Path) -> Iterator[Row]:
-    first = registers(5, folder)
-    bare_rate = bare.rate(10 * scale, folder)
-    middle = registers(400_000 * scale * SPARE / first.rate, folder)
-    bare_rate = (bare_rate + bare.rate(10 * scale, folder)) / 2
-    pinned_rate = bare.rate(10 * scale, folder, pinned=True)
-    share = middle.rate / bare_rate
+    # The three take turns, since a shared machine changes its speed from minute to minute.
+    turns = [
+        (registers(12, folder).rate, bare.rate(4, folder), bare.rate(4, folder, pinned=True))
+        for _ in range(math.ceil(ROUNDS * scale))
+    ]
+    rate, bare_rate, pinned_rate = map(mean, zip(*turns, strict=True))
     yield (
         f"operations a second, beside a bare loop with the same client and {bare.THREADS} threads",
         (
-            f"{share:.2f} ({middle.rate:,.0f} of {bare_rate:,.0f});"
-            f" {middle.rate / pinned_rate:.2f} if the loop is pinned to one core too"
+            f"{rate / bare_rate:.2f} ({rate:,.0f} of {bare_rate:,.0f});"
+            f" {rate / pinned_rate:.2f} if the loop is pinned to one core too"
         ),
         "0.5",
-        share >= 0.5,
+        rate >= 0.5 * bare_rate,
     )
+    middle = registers(400_000 * scale * SPARE / rate, folder)
     yield (
         "from the end of the load to verdict and report",
         f"{middle.after_load_s:.1f} s at {middle.operations:,} operations",
@@ -60,7 +63,7 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
     )
     yield client_processes(folder)
     yield sets(folder)
-    long = registers(5_000_000 * scale * SPARE / middle.rate, folder)
+    long = registers(5_000_000 * scale * SPARE / min(rate, middle.rate), folder)
     yield (
         "memory of a `register` run",
         f"{long.command.peak_mb:.0f} MB at {long.operations:,} operations (verdict after {long.after_load_s:.0f} s)",
@@ -71,8 +74,8 @@ def rows(scale: float, folder: Path) -> Iterator[Row]:
 
 
 def client_processes(folder: Path) -> Row:
-    flags = f"--system={costly.__file__}:Costly --workload=register --rate=max"
-    one, two = (passing(flags + more, folder).rate for more in ("", " --client-processes=2"))
+    flags, system = "--workload=register --rate=max", f"{costly.__file__}:Costly"
+    one, two = (passing(flags + more, folder, system).rate for more in ("", " --client-processes=2"))
     return (
         "a client that computes for about 1 ms, with `--client-processes=2`",
         f"{two / one:.1f} times the rate ({two:,.0f} and {one:,.0f})",
