@@ -344,6 +344,8 @@ class Connection:
         return self.answer()
 
     def answer(self) -> Any:
+        if type(self).text is not Connection.text:
+            return self._answer_from_file()
         with outcomes():
             answer = self.redis.read_response()
         for part in answer if isinstance(answer, list) else ():
@@ -363,6 +365,21 @@ class Connection:
     @cached_property
     def file(self) -> Any:
         return self.socket.makefile("rb")
+
+    def _answer_from_file(self) -> Any:
+        if not (line := self.file.readline()).endswith(b"\r\n"):
+            raise ConnectionError("the server closed the connection")
+        kind, rest = line[:1], line[1:-2].decode()
+        if kind == b"-":
+            raise Fail(rest)
+        if kind == b"*":
+            try:
+                return [self.answer() for _ in range(int(rest))]
+            except Fail as part:
+                raise ConnectionError(f"one command of a transaction failed: {part}") from None
+        if kind == b"$":
+            return None if rest == "-1" else self.text(int(rest))
+        return int(rest) if kind == b":" else rest
 
     def text(self, length: int) -> str:
         """Read the rest of a bulk string from `file`."""

@@ -119,6 +119,7 @@ class Zookeeper:
             self._use_overrides()
 
         def close(self) -> None:
+            self._close_socket()
             self.kazoo.stop()
             self.kazoo.close()
 

@@ -6,6 +6,7 @@ import json
 from collections import deque
 from collections.abc import Sequence
 from functools import cached_property
+from socket import create_connection
 from struct import pack, unpack_from
 from types import SimpleNamespace
 from typing import Any
@@ -19,13 +20,41 @@ VERSION_AT = 32  # in a node's Stat
 
 
 class Requests:
-    """The methods of the client that send encoded requests through its kazoo session."""
+    """The methods of the client that send encoded requests: through its kazoo session, or through `socket`."""
 
     kazoo: Any
 
     @cached_property
     def _sent(self) -> deque[tuple[int, Any]]:
         return deque()
+
+    def __getattr__(self, name: str) -> Any:
+        if name not in ("socket", "file"):
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+        self._open_socket()
+        return vars(self)[name]
+
+    def _open_socket(self) -> None:
+        """Open a session without kazoo, whose thread would take the answers. All later requests go through it."""
+        self.socket = create_connection(self.kazoo.hosts[0], timeout=2)
+        self.file = self.socket.makefile("rb")
+        # The version of the protocol, the newest change seen, the timeout, a number, a password, and read-only.
+        hello = pack(">iqiq", 0, 0, self.kazoo._session_timeout, 0) + text(bytes(16)) + b"\0"
+        self.socket.sendall(text(hello))
+        self._read()
+        self.kazoo._call = self._through_methods
+
+    def _read(self) -> bytes:
+        head = self.file.read(4)
+        size = unpack_from(">i", head)[0] if len(head) == 4 else 0
+        message: bytes = self.file.read(size)
+        if not size or len(message) < size:
+            raise ConnectionError("the server closed the connection")
+        return message
+
+    def _close_socket(self) -> None:
+        for name in vars(self).keys() & {"file", "socket"}:
+            vars(self)[name].close()
 
     def request(self, kind: int, body: bytes) -> bytes | None:
         """Return the answer; None if the request was refused."""
@@ -38,6 +67,9 @@ class Requests:
 
     def send(self, message: bytes) -> None:
         """Send a request with its header."""
+        if "socket" in vars(self):
+            self.socket.sendall(text(message))
+            return
         (number, kind), body = unpack_from(">ii", message), message[8:]
         request = SimpleNamespace(type=kind, serialize=lambda: body, deserialize=lambda data, at: data[at:])
         pending = self.kazoo.handler.async_result()
@@ -46,6 +78,8 @@ class Requests:
 
     def receive(self) -> bytes:
         """Return the answer to the oldest request, with its header."""
+        if not self._sent:
+            return self._read()
         number, pending = self._sent.popleft()
         if not pending.wait(2) and not pending.ready():
             raise TimeoutError("the server did not answer")
@@ -55,19 +89,22 @@ class Requests:
         return pack(">iqi", number, self.kazoo.last_zxid, error) + (b"" if error else bytes(pending.value))
 
     def _use_overrides(self) -> None:
-        """Have kazoo's requests go through `request`, if a subclass overrides it or a method below it."""
+        """Have kazoo's requests go through the methods of this class, if a subclass overrides one."""
+        names = ("together", "request", "send", "receive")
+        if any(getattr(type(self), name) is not vars(Requests)[name] for name in names):
+            self.kazoo._call = self._through_methods
+
+    def _through_methods(self, request: Any, pending: Any) -> None:
         from kazoo.exceptions import BadVersionError
 
-        def call(request: Any, pending: Any) -> None:
-            if (answer := self.request(request.type, bytes(request.serialize()))) is None:
-                pending.set_exception(BadVersionError())  # the client treats all refusals alike
-            else:
-                pending.set(request.deserialize(answer, 0))
-
-        if any(
-            getattr(type(self), name) is not vars(Requests)[name] for name in ("request", "send", "receive")
-        ):
-            self.kazoo._call = call
+        refusal = BadVersionError()  # the client treats all refusals alike
+        if request.type == MULTI:
+            steps = [(step.type, bytes(step.serialize())) for step in request.operations]
+            pending.set([self.together(steps) or refusal] * len(steps))
+        elif (answer := self.request(request.type, bytes(request.serialize()))) is None:
+            pending.set_exception(refusal)
+        else:
+            pending.set(request.deserialize(answer, 0))
 
     def together(self, steps: Sequence[tuple[int, bytes]]) -> bool:
         """Carry out all requests or none; return whether it was all."""

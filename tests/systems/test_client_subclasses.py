@@ -53,3 +53,40 @@ def test_a_zookeeper_subclass_may_send_and_receive():
     with client_of(zookeeper.Zookeeper, lambda _: (-101, b"")) as client:
         client.send(pack(">ii", 5, zookeeper.SYNC) + zookeeper.node_at("a"))
         assert client.receive() == pack(">iqi", 5, 1, -101)
+
+
+def test_a_redis_subclass_may_read_bulk_strings_itself():
+    class Binary(redis.Connection):
+        def text(self, length):
+            return self.file.read(length + 2)[:-2]
+
+    answer = b"*4\r\n$1\r\n\xff\r\n:7\r\n$-1\r\n+OK"
+    with (
+        serving(PROTOCOLS[redis.Redis], lambda _: answer) as node,
+        closing(Binary(node.address["redis"])) as it,
+    ):
+        assert it.ask("EXEC") == [b"\xff", 7, None, "OK"]
+
+
+def test_a_zookeeper_subclass_may_use_the_socket():
+    with client_of(zookeeper.Zookeeper, lambda _: (0, b"\0\0\0\x02/7")) as client:
+        client.socket.sendall(zookeeper.text(pack(">ii", 5, zookeeper.SYNC) + zookeeper.node_at("a")))
+        assert client.receive() == pack(">iqi", 5, 1, 0) + b"\0\0\0\x02/7"
+        assert client.new_id() == "/7"
+    assert client.socket.fileno() == -1
+
+
+def test_zookeeper_updates_go_through_an_overridden_together():
+    tried = []
+
+    class Client(zookeeper.Zookeeper.Client):
+        def together(self, steps):
+            tried.append(steps)
+            return len(tried) == 2
+
+    with (
+        serving(PROTOCOLS[zookeeper.Zookeeper], lambda _: (-101, b"")) as node,
+        closing(Client(node, [node])) as it,
+    ):
+        assert it.cas("a", None, 1)
+    assert tried == [[(zookeeper.CREATE, zookeeper.new_node("a", 1, zookeeper.PERSISTENT))]] * 2
