@@ -74,6 +74,8 @@ class RateMeter:
         clients = clients_s / (wall_s or 1)
         machine = 1 - idle / ticks if ticks else 0.0
         calls_explain = 2 * self._overrun_ns >= self._all_ns - self._calm * self._interval_ns
+        # Pinned threads wait for their core even while another is idle, so the machine need not be full.
+        crowded = ticks > 0 and harness > (1 - machine) * len(os.sched_getaffinity(0)) + COMPETES
         # Each client may be one operation short by chance.
         if self._operations + plan.concurrency >= REACHED * plan.rate * length_s:
             limit = None
@@ -81,7 +83,9 @@ class RateMeter:
             limit = "faults"
         elif max(harness, clients) >= BUSY_PROCESS:
             limit = "harness" if harness >= clients else "client-processes"
-        elif machine >= BUSY_MACHINE and (max(harness, clients) >= COMPETES or not calls_explain):
+        elif crowded or (
+            machine >= BUSY_MACHINE and (max(harness, clients) >= COMPETES or not calls_explain)
+        ):
             limit = "machine"
         else:
             limit = "system" if calls_explain else "harness"

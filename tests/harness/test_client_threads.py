@@ -186,3 +186,21 @@ def test_a_stall_counts_against_the_system_only_without_a_fault(rate, stall_s, f
         meter.note(0, asked.time_ns, asked, recorder.complete(0, "ok", "read", None, None), 0.0)
     asyncio.run(meter.watch(SimpleNamespace(done=lambda: True)))
     assert shortfall({"rate": meter.facts()}).partition(". ")[2][:10] == said
+
+
+@pytest.mark.parametrize(
+    ("harness", "machine", "limit"),
+    [
+        (0.63, 0.88, "machine"),
+        (0.63, 0.6, "system"),
+        (0.2, 0.88, "system"),
+        (0.05, 1, "system"),
+        (0.9, 0.88, "harness"),
+    ],
+)
+def test_the_system_is_not_blamed_while_clients_wait_for_a_core(harness, machine, limit, monkeypatch):
+    monkeypatch.setattr(rate_meter.os, "sched_getaffinity", lambda _: {0, 1}, raising=False)
+    meter = rate_meter.RateMeter(SimpleNamespace(rate=1000, concurrency=1), Recorder(lambda: 0))
+    meter.note(0, 0, SimpleNamespace(time_ns=0), SimpleNamespace(time_ns=10**9), 0)
+    meter._ended_ns, meter._used = 10**9, [1, harness, 0, 1 - machine, 1]
+    assert meter.facts()["limit"] == limit
