@@ -16,8 +16,8 @@ from random import Random
 from statistics import median
 
 from crosswind.clusters.machine.scratch import temporary
-from crosswind.clusters.user.hosts import HostsCluster
-from crosswind.harness import inside
+from crosswind.clusters.user.backends.hosts import HostsCluster
+from crosswind.harness import on_hosts
 from crosswind.system.program import Program
 
 STARTS, TURNS, REQUESTS, CONNECTIONS = 5, 21, 20_000, 32
@@ -71,11 +71,11 @@ async def rates() -> dict[str, list[float]]:
 
 
 def main() -> int:
-    times_s = [inside.call(lambda: asyncio.run(start_s())) for _ in range(STARTS)]
+    times_s = [on_hosts.call(lambda: asyncio.run(start_s())) for _ in range(STARTS)]
     print(
         f"five hosts ready     {median(times_s):.2f} s (at most {max(times_s):.2f}; target {READY_WITHIN_S:g})"
     )
-    found = inside.call(lambda: asyncio.run(rates()))
+    found = on_hosts.call(lambda: asyncio.run(rates()))
     shares = {way: median(a / b for a, b in zip(of, found[DIRECT], strict=True)) for way, of in found.items()}
     for way, share in shares.items():
         print(f"{way:<20} {median(found[way]):,.0f} GET/s, {share:.2f} of direct (target {LEAST_SHARE:g})")

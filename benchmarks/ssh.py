@@ -17,7 +17,7 @@ from statistics import median
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.ssh import bundle
 from crosswind.clusters.ssh.machine import machines
-from crosswind.clusters.user.machines import SshCluster
+from crosswind.clusters.user.backends.machines import SshCluster
 from crosswind.system.program import Program
 from tests.systems.ssh.bed import Bed, refusal
 

@@ -27,11 +27,11 @@ from crosswind.clusters.machine.host import check_limits
 from crosswind.clusters.machine.pipe import Tell
 from crosswind.clusters.process.processes import Processes
 from crosswind.clusters.process.verbs import ProcessVerbs
-from crosswind.clusters.proxies.harmless import Harmless
 from crosswind.clusters.proxies.links import CutKind
 from crosswind.clusters.proxies.listeners import Doors, texts
 from crosswind.clusters.proxies.listeners import lease as lease_doors
 from crosswind.clusters.proxies.network import Network
+from crosswind.clusters.proxies.socket_watch.harmless import Harmless
 from crosswind.clusters.proxies.tapping import Tapping
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from crosswind.checkers.verdict import Validity
 from crosswind.harness.arguments import CheckLike, FaultLike, SystemLike, WorkloadLike, checks_keywords
 from crosswind.harness.defaults import CONCURRENCY, NODES, RATE, TIME_LIMIT_S, seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.network import HOSTS, machines_of_session, move_test, of_session
-from crosswind.harness.plan import Plan, subject
+from crosswind.harness.planning.network import HOSTS, machines_of_session, move_test, of_session
+from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.terminal.text import failure
 from crosswind.reports.words import visible
@@ -121,7 +121,7 @@ def run(
     except PlanError as error:
         raise error.with_traceback(None) from None
     if plan.network == HOSTS and any(map(_is_the_tests, plan.references)):
-        from crosswind.harness.system import misspelled
+        from crosswind.harness.adapters.system import misspelled
 
         warn(misspelled(load(word)))  # pytest does not show the warnings of a test that has moved
         move_test()

@@ -13,7 +13,7 @@ from typing import Any
 from crosswind.checkers.history import History
 from crosswind.checkers.op import NamedProcess
 from crosswind.checkers.verdict import Validity, Verdict
-from crosswind.harness.recorder import Recorder
+from crosswind.harness.clients.recorder import Recorder
 from crosswind.system.interface import Fail
 
 

@@ -19,11 +19,11 @@ from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import leave
 from crosswind.harness.commands import pasteable
-from crosswind.harness.follower import Follower
-from crosswind.harness.judge import judge
-from crosswind.harness.network import HOSTS, PROXIES, has_own_host
-from crosswind.harness.own_checks import own_checks, with_own_verdicts
-from crosswind.harness.plan import Plan
+from crosswind.harness.judging.follower import Follower
+from crosswind.harness.judging.judge import judge
+from crosswind.harness.judging.own_checks import own_checks, with_own_verdicts
+from crosswind.harness.planning.network import HOSTS, PROXIES, has_own_host
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Progress, Trial, system_under_test
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import FILE, to_json, write
@@ -123,7 +123,7 @@ def _once(
     run = partial(_in_this_process, plan, runs, show, schedule, tuning)
     if plan.network != HOSTS or (plan.references and has_own_host()):
         return run()
-    from crosswind.harness import inside
+    from crosswind.harness import on_hosts
 
     def without_plan() -> dict[str, Any]:
         """Leave the plan behind, since its objects may hold connections after the run."""
@@ -131,7 +131,7 @@ def _once(
         result = run()
         return {field.name: getattr(result, field.name) for field in fields(result) if field.name != "plan"}
 
-    return Result(plan, **inside.call(without_plan))
+    return Result(plan, **on_hosts.call(without_plan))
 
 
 def _in_this_process(

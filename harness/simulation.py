@@ -10,12 +10,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
-from crosswind.checkers.raft.inside import Watchdog
+from crosswind.checkers.raft.watchdog import Watchdog
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import sites
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs, Tuning, drawn
 from crosswind.clusters.orchestrator.simulator import SimCluster
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, draw

@@ -14,13 +14,13 @@ from typing import Any, Protocol, TypeVar, cast
 
 from crosswind.clusters.errors import ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
-from crosswind.harness.back_to_back import BackToBack
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import Clock, now_s
-from crosswind.harness.injector import Injector
-from crosswind.harness.load import Load
-from crosswind.harness.plan import Plan, Planner
+from crosswind.harness.injection.back_to_back import BackToBack
+from crosswind.harness.injection.injector import Injector
+from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.protocols import Clients, Cluster
-from crosswind.harness.recorder import Recorder
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Facts, Step
@@ -57,7 +57,7 @@ class Phases(Protocol):
 
 
 class System(Planner, Protocol[C]):
-    """A system under test. harness/system.py and harness/orchestrator.py implement it.
+    """A system under test. harness/adapters/system.py and harness/adapters/orchestrator.py implement it.
 
     step_s: how much of the pause between two faults a slow inject or heal may use up
     """

@@ -30,7 +30,7 @@ ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(0, str(ROOT))
 
 from crosswind import Disk  # noqa: E402
-from crosswind.clusters.disks.mounting import enter_new_namespaces  # noqa: E402
+from crosswind.clusters.disks.fuse.mounting import enter_new_namespaces  # noqa: E402
 
 CALLS = 25
 NAMES = [f"{folder}{name}" for folder in ("", "d/", "e/") for name in "abc"]

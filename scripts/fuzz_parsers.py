@@ -1,4 +1,4 @@
-"""Fuzz the parser of one protocol, starting from its talks in tests/clusters/protocols/. Needs `pip install atheris`.
+"""Fuzz the parser of one protocol, from its talks in tests/clusters/proxies/protocols/. Needs `pip install atheris`.
 
     python -m scripts.fuzz_parsers mysql 180     # the talks whose names start with "mysql", for 180 s
 
@@ -15,7 +15,7 @@ import atheris
 
 with atheris.instrument_imports(include=["crosswind"]):
     from crosswind.clusters.proxies.exchanges import Watcher
-    from tests.clusters.protocols.talks import TALKS, watch
+    from tests.clusters.proxies.protocols.talks import TALKS, watch
 
     CHOSEN = [talk for name, talk in TALKS.items() if name.startswith(sys.argv[1])]
     for talk in CHOSEN:

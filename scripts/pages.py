@@ -26,8 +26,8 @@ from tempfile import TemporaryDirectory
 
 from crosswind.checkers.history import NEMESIS, Call, Op
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.fault_matrix import WAYS, Least, Led, Most, faults
-from crosswind.harness.judge import judge
+from crosswind.harness.adapters.fault_matrix import WAYS, Least, Led, Most, faults
+from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.schedule import FILE as SCHEDULE
 from crosswind.reports.findings import Finding

@@ -8,10 +8,10 @@ from random import Random
 from typing import Any
 
 from crosswind.checkers.history import History
-from crosswind.harness.injector import Injector
-from crosswind.harness.load import Load
-from crosswind.harness.plan import Plan
-from crosswind.harness.recorder import Recorder
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.recorder import Recorder
+from crosswind.harness.injection.injector import Injector
+from crosswind.harness.planning.plan import Plan
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Adaptive, Evidence, Setting
 from crosswind.nemesis.schedule import paced

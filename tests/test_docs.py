@@ -9,9 +9,9 @@ import pytest
 
 import crosswind
 from crosswind.checkers import CHECKERS
+from crosswind.harness.adapters.system import subject
 from crosswind.harness.cli import COMMANDS, main
 from crosswind.harness.plugin.options import OPTIONS
-from crosswind.harness.system import subject
 from crosswind.nemesis import NEMESES
 from crosswind.system import SYSTEMS
 from crosswind.system.orchestrator.mutants import MUTANTS

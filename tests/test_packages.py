@@ -56,6 +56,7 @@ def test_the_import_name_has_every_package() -> None:
 
 
 _BELOW_CLUSTERS = ("machine", "proxies", "netns", "disks", "process", "container", "logs")
+_ONE_RUN = ("planning", "clients", "injection", "judging", "adapters")
 # {package: {subpackage: the others that it may import}}. "" stands for the files at the package's top.
 LAYERS = {
     "clusters": {
@@ -72,13 +73,18 @@ LAYERS = {
         "": _BELOW_CLUSTERS,
     },
     "harness": {
-        "": (),
-        "search": (),
-        "plugin": (),
-        "scripted": (),
-        "explore": ("scripted",),
-        "hunt": ("search",),
-        "cli": ("search", "hunt", "plugin"),
+        "planning": (),
+        "clients": ("planning",),
+        "injection": ("planning", "clients"),
+        "judging": ("planning",),
+        "adapters": _ONE_RUN,
+        "": _ONE_RUN,
+        "search": _ONE_RUN,
+        "plugin": _ONE_RUN,
+        "scripted": _ONE_RUN,
+        "explore": (*_ONE_RUN, "scripted"),
+        "hunt": (*_ONE_RUN, "search"),
+        "cli": (*_ONE_RUN, "search", "hunt", "plugin"),
     },
 }
 # Entry points that users import.

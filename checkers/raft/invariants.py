@@ -1,4 +1,4 @@
-"""The violations that the watchdog inside a simulated cluster (checkers/raft/inside.py) recorded."""
+"""The violations that the watchdog inside a simulated cluster (checkers/raft/watchdog.py) recorded."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ OK_OPERATIONS = 20
 # A nemesis that injects the faults of other nemeses (nemesis/swarm.py).
 SWARM = "swarm"
 CONNECT_FASTER = "raise timeout_s, or make Client.__init__ faster"
-# Why faults back to back have ended (harness/back_to_back.py).
+# Why faults back to back have ended (harness/injection/back_to_back.py).
 _TURNS_ENDED = {
     "time": "the time was up; raise --time-limit, or leave it out",
     "unserved": "the system did not serve again after a fault",

@@ -25,8 +25,8 @@ from typing import Any
 from crosswind.clusters.disks import control
 from crosswind.clusters.disks.damage import damage
 from crosswind.clusters.disks.flipped import Flipped
-from crosswind.clusters.disks.mounting import Way, find_way, remove_dead
-from crosswind.clusters.disks.server import Server
+from crosswind.clusters.disks.fuse.mounting import Way, find_way, remove_dead
+from crosswind.clusters.disks.fuse.server import Server
 from crosswind.clusters.disks.states import NOTHING, Choice, Crashed, State
 from crosswind.clusters.disks.tree import Tree
 from crosswind.clusters.errors import ClusterError

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.disks import control, syncs
-from crosswind.clusters.disks.mounting import needs_user_namespace, remove_dead
+from crosswind.clusters.disks.fuse.mounting import needs_user_namespace, remove_dead
 from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.process_tree import (

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from crosswind.clusters.disks.calls import CALLS, point_of
+from crosswind.clusters.disks.fuse.calls import CALLS, point_of
 from crosswind.clusters.errors import ClusterError
 
 # The kernel announces only a waiting thread's first signal, so a disk that stands still looks for SIGKILL.

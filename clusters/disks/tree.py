@@ -16,8 +16,8 @@ from random import Random
 from typing import Any
 
 from crosswind.clusters.disks.content import Content
+from crosswind.clusters.disks.fuse.protocol import ROOT
 from crosswind.clusters.disks.node import UNNAMED, Entry, Node, Step, Xattr, apply
-from crosswind.clusters.disks.protocol import ROOT
 from crosswind.clusters.disks.unsynced import Journaled, Unsynced
 
 # So many files are named in words.

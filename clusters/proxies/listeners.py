@@ -18,14 +18,14 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import BLOCKS, NETWORK, Address, Pair, listen, lock
 from crosswind.clusters.machine.host import accept
-from crosswind.clusters.proxies.bypasses import Bypasses
-from crosswind.clusters.proxies.harmless import Harmless
 from crosswind.clusters.proxies.links import Link
 from crosswind.clusters.proxies.network import Network
-from crosswind.clusters.proxies.owners import Owners
 from crosswind.clusters.proxies.proxy import Connection, prepare
-from crosswind.clusters.proxies.sockets import inode_of
-from crosswind.clusters.proxies.strangers import Strangers
+from crosswind.clusters.proxies.socket_watch.bypasses import Bypasses
+from crosswind.clusters.proxies.socket_watch.harmless import Harmless
+from crosswind.clusters.proxies.socket_watch.outside_calls import Strangers
+from crosswind.clusters.proxies.socket_watch.owners import Owners
+from crosswind.clusters.proxies.socket_watch.sockets import inode_of
 from crosswind.clusters.proxies.taps import Taps
 
 # The last number of a node's public address is that of its real one and this.

@@ -20,11 +20,11 @@ SOURCES = {
         *SHAPER_SOURCES["crosswind.clusters"],
         *(
             "facts.py",
-            "disks/*.py",
+            "disks/**/*.py",
             "machine/*.py",
             "process/*.py",
             "netns/hosts/boot.py",
-            "netns/hosts/inside.py",
+            "netns/hosts/client_host.py",
         ),
         *("logs/files.py", "ssh/agent.py", "ssh/guard.py", "ssh/interfaces.py"),
     ),

@@ -24,8 +24,8 @@ from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.actions import actions_of
-from crosswind.clusters.user.client import UNCERTAIN, Calls, UserClient, describe
-from crosswind.clusters.user.client_routes import ClientRoutes
+from crosswind.clusters.user.clients.client import UNCERTAIN, Calls, UserClient, describe
+from crosswind.clusters.user.clients.routes import ClientRoutes
 from crosswind.clusters.user.layout import Layout
 from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell

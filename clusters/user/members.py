@@ -11,7 +11,7 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.user.base import MISTAKES
-from crosswind.clusters.user.client import describe
+from crosswind.clusters.user.clients.client import describe
 from crosswind.clusters.user.roles import Roles
 from crosswind.system.description import Description, Hook
 

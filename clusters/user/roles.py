@@ -21,7 +21,7 @@ from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.user.base import Described, accepts
-from crosswind.clusters.user.client import describe
+from crosswind.clusters.user.clients.client import describe
 from crosswind.clusters.user.starting import Output, checked, command_of
 from crosswind.system.description import Hook
 from crosswind.system.interface import Node

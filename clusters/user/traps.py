@@ -67,7 +67,7 @@ class Traps:
         return int((await self._ask("free_steps"))["since"])
 
     async def strangers(self, *, closely: bool) -> list[Pair]:
-        """Return (node, address) of the calls to servers that are no node (proxies/strangers.py)."""
+        """Return (node, address) of the calls to servers that are no node (proxies/socket_watch/outside_calls.py)."""
         return [(node, at) for node, at in (await self._ask("strangers", closely=closely))["calls"]]
 
     async def log(self, since: int) -> list[Facts]:

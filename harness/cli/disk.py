@@ -10,7 +10,7 @@ from crosswind.checkers.cli import OptionError, duration_s
 from crosswind.checkers.words import count
 from crosswind.clusters.disks import control
 from crosswind.clusters.disks.disk import start
-from crosswind.clusters.disks.mounting import remove_dead
+from crosswind.clusters.disks.fuse.mounting import remove_dead
 from crosswind.clusters.disks.tree import Lost
 from crosswind.clusters.errors import ClusterError
 

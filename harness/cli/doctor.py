@@ -19,7 +19,7 @@ from crosswind.clusters.netns.hosts import probe
 from crosswind.clusters.process import wall_clocks
 from crosswind.clusters.ssh.fleet import ABILITIES, Fleet
 from crosswind.harness.errors import PlanError
-from crosswind.harness.machines import named
+from crosswind.harness.planning.machines import named
 from crosswind.reports.words import visible
 
 

@@ -16,6 +16,7 @@ from msgspec import structs
 from crosswind.checkers.cli import CONSISTENCY_FLAGS, EXIT_CODES, OptionError, duration_s
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.words import count
+from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.commands import pasteable
 from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import ExecutorError, known
@@ -24,11 +25,10 @@ from crosswind.harness.hunt.hunt import Hunt
 from crosswind.harness.hunt.job import carry_out
 from crosswind.harness.hunt.sources import Sources, collect
 from crosswind.harness.hunt.space import OF_THE_ORCHESTRATOR, Space
-from crosswind.harness.network import machines_of_session
+from crosswind.harness.planning.network import machines_of_session
 from crosswind.harness.search.executors import on_dask, threads
 from crosswind.harness.search.loop import drive
 from crosswind.harness.status_line import StatusLine
-from crosswind.harness.system import misspelled
 from crosswind.nemesis import NEMESES
 from crosswind.reports import words
 from crosswind.reports.hunt.journal import HUNTS, Journal, Options, Outcome, read

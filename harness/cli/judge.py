@@ -53,8 +53,8 @@ def run(options: argparse.Namespace) -> int:
 def _judge_run(path: Path, options: argparse.Namespace) -> int:
     """Judge a run directory, leave it as it is, and return the exit code."""
     # Imported here: it loads all workloads, nemeses and numpy, which a plain history does not need.
-    from crosswind.harness.judge import judge, model_of, parts_of
-    from crosswind.harness.own_checks import checked_again
+    from crosswind.harness.judging.judge import judge, model_of, parts_of
+    from crosswind.harness.judging.own_checks import checked_again
 
     began = time.perf_counter()
     try:

@@ -46,7 +46,7 @@ def run(options: argparse.Namespace) -> int:
 
 def _report_unjudged(path: Path) -> Path:
     """Judge and report a run that still goes on, or whose harness was killed."""
-    from crosswind.harness.judge import judge
+    from crosswind.harness.judging.judge import judge
 
     saved = skim(path)
     with contextlib.suppress(RecordError):  # a workload that is not known here can still be shown

@@ -15,7 +15,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
-from crosswind.clusters.netns.hosts import inside, probe
+from crosswind.clusters.netns.hosts import client_host, probe
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 
@@ -39,7 +39,7 @@ def run(options: argparse.Namespace) -> int:  # noqa: RET503
         raise PlanError("--nodes needs --system")
     if why := probe.refusal():
         raise PlanError(why)
-    if options.system and inside.is_inside():
+    if options.system and client_host.is_inside():
         try:
             return asyncio.run(_beside_nodes(options.system, options.nodes or NODES, program))
         except ClusterError as error:
@@ -47,15 +47,15 @@ def run(options: argparse.Namespace) -> int:  # noqa: RET503
     if options.system:
         flags = [f"--system={options.system}", f"--nodes={options.nodes or NODES}"]
         program = [sys.executable, "-P", "-m", "crosswind.harness.cli", "shell", *flags, "--", *program]
-    os.execve(sys.executable, inside.command(program, as_child=False), python_env(os.environ))
+    os.execve(sys.executable, client_host.command(program, as_child=False), python_env(os.environ))
 
 
 async def _beside_nodes(word: str, nodes: int, program: Sequence[str]) -> int:
     """Start a system, run the program to its end, and return its exit code."""
-    from crosswind.clusters.user.hosts import HostsCluster
-    from crosswind.harness.network import refusal
-    from crosswind.harness.plan import subject
-    from crosswind.harness.system import Subject, check_installed
+    from crosswind.clusters.user.backends.hosts import HostsCluster
+    from crosswind.harness.adapters.system import Subject, check_installed
+    from crosswind.harness.planning.network import refusal
+    from crosswind.harness.planning.plan import subject
 
     of = subject(word)
     if not isinstance(of, Subject) or not of.has_networks:

@@ -18,7 +18,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
 from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import ExecutorError, PlanError, known
-from crosswind.harness.plan import SIMULATOR, full_name
+from crosswind.harness.planning.plan import SIMULATOR, full_name
 from crosswind.harness.run import RUNS, run_plan
 from crosswind.harness.search.executors import on_dask, processes
 from crosswind.harness.search.sweep import CONCURRENCY, NEMESES, RATE, WORKLOADS, Campaign, Tally, sweep

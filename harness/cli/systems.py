@@ -18,12 +18,12 @@ from pathlib import Path
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
-from crosswind.harness import inside
+from crosswind.harness import on_hosts
+from crosswind.harness.adapters.system import subject
 from crosswind.harness.errors import PlanError
-from crosswind.harness.network import HOSTS
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.network import HOSTS
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import RUNS
-from crosswind.harness.system import subject
 from crosswind.harness.trial import Trial
 from crosswind.reports.stored.record import load
 from crosswind.system import SYSTEMS
@@ -117,7 +117,7 @@ def measure(word: str) -> list[str]:
     except PlanError:
         return ["–"] * len(MEASURED)
     counts = [partial(operations_a_second, plan, links=links) for links in (True, False)]
-    rates = [f"{inside.call(count) if plan.network == HOSTS else count():.0f}" for count in counts]
+    rates = [f"{on_hosts.call(count) if plan.network == HOSTS else count():.0f}" for count in counts]
     return [f"{first_operation_s(plan):.1f} s", *rates]
 
 

@@ -19,6 +19,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.clusters.proxies.taps import LATE_S
 from crosswind.clusters.user.decryption import NotDecrypted
+from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
@@ -34,7 +35,6 @@ from crosswind.harness.explore.scenario import Scenario
 from crosswind.harness.explore.spelling import spell
 from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt, system_of
-from crosswind.harness.system import misspelled
 from crosswind.reports.exploration.order import RACE
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
 from crosswind.reports.exploration.result import RECOVER_S, TRIAL_VARIABLE, Exploration

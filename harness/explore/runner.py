@@ -11,8 +11,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.taps import LATE_S
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.client_errors import reached_client
 from crosswind.harness.explore.evidence import FAILURES, describe, log_lines
-from crosswind.harness.explore.excuses import reached_client
 from crosswind.harness.explore.points import Name, name_of
 from crosswind.harness.explore.recovery import Call, calls_in
 from crosswind.harness.explore.scenario import Scenario

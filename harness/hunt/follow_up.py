@@ -13,7 +13,7 @@ from msgspec import structs
 
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.space import fitted, plan_of
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.shrink import CALM_S, Fault, sooner, without_a_piece
 from crosswind.nemesis.bursts import pairs
 from crosswind.nemesis.disk.crash_points.choice import ERROR, KILL, POWER, STALL

@@ -20,12 +20,12 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.capacity import Capacity
 from crosswind.harness.hunt.choice import Chooser
 from crosswind.harness.hunt.coverage import account_of
-from crosswind.harness.hunt.doubt import recheck, set_aside
 from crosswind.harness.hunt.follow_up import follow_up
 from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Answer, Job
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
-from crosswind.harness.network import HOSTS
+from crosswind.harness.hunt.stalls import recheck, set_aside
+from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Journal, Mix, Outcome

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from crosswind.clusters.machine.scratch import MEMORY
 from crosswind.clusters.machine.supervisor_client import python_env
-from crosswind.clusters.netns.hosts import inside
+from crosswind.clusters.netns.hosts import client_host
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.search.executors import is_abandoned
 from crosswind.reports import words
@@ -71,7 +71,7 @@ def carry_out(job: Job) -> Answer:
         passed = request.fileno(), reply.fileno(), archive.fileno()
         program = [sys.executable, "-P", "-m", "crosswind.harness.hunt.runner", *map(str, passed)]
         with subprocess.Popen(
-            inside.command(program, as_child=False) if job.among_hosts else program,
+            client_host.command(program, as_child=False) if job.among_hosts else program,
             env=python_env(os.environ),
             stdin=subprocess.PIPE,  # the runner ends when this pipe closes
             stdout=output,

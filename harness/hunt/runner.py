@@ -18,9 +18,9 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
-from crosswind.harness.hunt.doubt import may_be_stall, stall_s
 from crosswind.harness.hunt.job import GRACE_S, Answer, Job
 from crosswind.harness.hunt.space import CALM, plan_of
+from crosswind.harness.hunt.stalls import may_be_stall, stall_s
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
 from crosswind.nemesis.schedule import from_json
 from crosswind.reports import words

@@ -10,14 +10,14 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
-from crosswind.clusters.user.running import RunningCluster
-from crosswind.harness import machines
+from crosswind.clusters.user.backends.running import RunningCluster
+from crosswind.harness.adapters.system import Subject, backend_of, supported
 from crosswind.harness.defaults import NODES, TIME_LIMIT_S
 from crosswind.harness.errors import PlanError
-from crosswind.harness.network import HOSTS
-from crosswind.harness.plan import Plan, subject
-from crosswind.harness.shapes import applies
-from crosswind.harness.system import Subject, backend_of, supported
+from crosswind.harness.planning import machines
+from crosswind.harness.planning.network import HOSTS
+from crosswind.harness.planning.plan import Plan, subject
+from crosswind.harness.planning.shapes import applies
 from crosswind.nemesis import NEMESES
 from crosswind.reports.hunt.journal import LARGE_VALUES, LONG_FAULTS, SHAPE_FIELDS, Mix, Options, Outcome
 from crosswind.reports.hunt.names import NO_FAULT, harms

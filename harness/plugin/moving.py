@@ -81,7 +81,7 @@ class Outside:
 
     def _run_inside(self, item: pytest.Item) -> pytest.TestReport:
         """Return the report that decides the test: that of a failure, else of a skip, else of the call."""
-        from crosswind.harness.inside import execute
+        from crosswind.harness.on_hosts import execute
 
         config: Any = item.config
         folder = config._tmp_path_factory.mktemp("hosts")

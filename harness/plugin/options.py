@@ -28,7 +28,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.system import ORCHESTRATOR, SYSTEMS
 
 if TYPE_CHECKING:
-    from crosswind.harness.plan import Plan
+    from crosswind.harness.planning.plan import Plan
 
 # Asks for runs and chooses nothing. `crosswind run` cannot use `-m nemesis`, which may be a project's own marker.
 RUNS_FLAG = "--crosswind-runs"
@@ -226,8 +226,8 @@ def given(config: pytest.Config) -> bool:
 
 def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
     """Return the runs asked for, in a fixed order. Raises pytest.UsageError for a plan that cannot run."""
-    from crosswind.harness.plan import Plan, subject
-    from crosswind.harness.shapes import applies, names_in
+    from crosswind.harness.planning.plan import Plan, subject
+    from crosswind.harness.planning.shapes import applies, names_in
     from crosswind.system.loading import is_own
     from crosswind.workloads import TRANSACTIONAL
 

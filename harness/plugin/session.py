@@ -16,7 +16,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError, RehearsalError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.plugin.last_failed import failed_before, remember_failed
 from crosswind.harness.plugin.live import Board, Publisher
 from crosswind.harness.plugin.options import given, plans

@@ -12,11 +12,11 @@ from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE
+from crosswind.harness.adapters.system import backend_of, check_installed, misspelled, new_cluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.network import for_script
-from crosswind.harness.plan import SIMULATOR, Plan
+from crosswind.harness.planning.network import for_script
+from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.protocols import Cluster
-from crosswind.harness.system import backend_of, check_installed, misspelled, new_cluster
 from crosswind.harness.trial import system_under_test
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.description import Description

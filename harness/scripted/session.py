@@ -13,17 +13,17 @@ from typing import Any
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import last_lines
+from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.clusters.user.base import POLL_S, START_TIMEOUT_S, Described
 from crosswind.clusters.user.decryption import Decryption
-from crosswind.clusters.user.local import SystemCluster
 from crosswind.clusters.user.roles import Roles
-from crosswind.clusters.user.running import RunningCluster
 from crosswind.clusters.user.starting import LOGS
-from crosswind.harness.injector import Injector
-from crosswind.harness.log_checks import LogChecks
-from crosswind.harness.recorder import Recorder
+from crosswind.harness.clients.recorder import Recorder
+from crosswind.harness.injection.injector import Injector
 from crosswind.harness.scripted.clusters import Maker
 from crosswind.harness.scripted.errors import Crashed, NoEffect
+from crosswind.harness.scripted.log_checks import LogChecks
 from crosswind.harness.scripted.loop import Loop
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Nemesis, Step

@@ -12,7 +12,7 @@ from threading import Lock
 from typing import Any
 
 from crosswind.clusters.facts import Facts
-from crosswind.clusters.user.local import SystemCluster
+from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of

@@ -8,7 +8,7 @@ import time
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from crosswind.clusters.user.client import describe
+from crosswind.clusters.user.clients.client import describe
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.errors import Crashed, NoEffect, NotInTime, seconds
 from crosswind.harness.scripted.session import Session

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import RUNS, Result, run_plan
 from crosswind.reports.terminal.text import table_of
 from crosswind.system.orchestrator.mutants import MUTANTS, Mutant

@@ -11,16 +11,16 @@ from functools import partial
 
 from crosswind.checkers.history import NEMESIS, History
 from crosswind.checkers.linearizability import linearizability
-from crosswind.checkers.raft.inside import Watchdog
 from crosswind.checkers.raft.invariants import NAME as INVARIANTS
+from crosswind.checkers.raft.watchdog import Watchdog
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.machine.loop import HaltedError, RestlessError, StandstillError, StormError
 from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness import simulation
-from crosswind.harness.orchestrator import WORKERS_DEADLINE_S
-from crosswind.harness.plan import Plan
+from crosswind.harness.adapters.orchestrator import WORKERS_DEADLINE_S
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Progress, Trial
 from crosswind.nemesis.nemesis import Step
 

@@ -11,8 +11,8 @@ from typing import Any
 from crosswind.clusters.orchestrator.simulation import knobs
 from crosswind.clusters.orchestrator.simulation.knobs import Tuning
 from crosswind.harness.errors import PlanError
-from crosswind.harness.own_checks import expect_loadable
-from crosswind.harness.plan import SIMULATOR, Plan, full_name
+from crosswind.harness.judging.own_checks import expect_loadable
+from crosswind.harness.planning.plan import SIMULATOR, Plan, full_name
 from crosswind.nemesis.schedule import Schedule, ScheduleError, from_json, to_json
 from crosswind.reports.stored.record import RecordError
 from crosswind.reports.stored.record import load as load_run

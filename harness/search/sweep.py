@@ -13,7 +13,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from crosswind.harness.plan import SIMULATOR, Plan
+from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.search.loop import drive
 from crosswind.harness.search.probe import OutOfTimeError, Probe, probe
 

@@ -8,7 +8,7 @@ import pytest
 from crosswind.checkers.history import NEMESIS, History, Op
 from crosswind.checkers.online.keys import IDLE_CALLS, Keys
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.judge import judge
+from crosswind.harness.judging.judge import judge
 from crosswind.reports.stored.record import Run
 from crosswind.reports.terminal.text import findings_of
 

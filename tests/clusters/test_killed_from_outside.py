@@ -16,7 +16,7 @@ from crosswind.clusters.container import containers
 from crosswind.clusters.container.containers import Containers
 from crosswind.clusters.container.engine import Condition
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.user.local import SystemCluster
+from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.system.example import Store
 
 OUTSIDE = "another process killed it, or the kernel did for lack of memory"

@@ -5,7 +5,7 @@ from dataclasses import fields
 import pytest
 
 import crosswind
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 
 
 @pytest.mark.parametrize(

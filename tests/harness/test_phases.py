@@ -11,7 +11,7 @@ from crosswind.checkers.history import NEMESIS, History
 from crosswind.checkers.verdict import Validity, Verdict
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.orchestrator.registry import CLUSTERS
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Evidence, Step

@@ -11,7 +11,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.orchestrator.registry import CLUSTERS
 from crosswind.harness.cli import main
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 
 PLAN = Plan("append", ("none",), 5)

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from crosswind.clusters.user.actions import actions_of
-from crosswind.clusters.user.client import Calls
+from crosswind.clusters.user.clients.client import Calls
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Setting

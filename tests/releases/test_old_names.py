@@ -44,8 +44,11 @@ def test_each_old_name_is_the_new_thing():
     assert not hasattr(import_module("crosswind.harness.options"), "no_such_name")
 
 
-def test_every_public_name_of_a_release_is_there_with_its_arguments():
-    lines = lzma.decompress(Path(__file__).with_name("0d0e308.names.xz").read_bytes()).decode().splitlines()
+@pytest.mark.parametrize("release", ["0d0e308", "48d5406"])
+def test_every_public_name_of_a_release_is_there_with_its_arguments(release):
+    lines = (
+        lzma.decompress(Path(__file__).with_name(f"{release}.names.xz").read_bytes()).decode().splitlines()
+    )
     assert len(lines) > 5000 and [*filter(None, map(lacking, lines))] == []
 
 

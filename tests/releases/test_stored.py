@@ -11,7 +11,7 @@ import pytest
 
 from crosswind.checkers.online.stored import read_digest
 from crosswind.harness.cli import main
-from crosswind.harness.judge import judge
+from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import schedule
 from crosswind.reports.exploration.result import Point
 from crosswind.reports.page.html import write_report

@@ -12,7 +12,7 @@ import pytest
 from crosswind.clusters.orchestrator import sites
 from crosswind.clusters.orchestrator.simulation.draws import Draws, bits, key
 from crosswind.clusters.orchestrator.simulator import SimCluster
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search import saved
 from crosswind.harness.search.probe import probe

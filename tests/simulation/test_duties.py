@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.probe import probe
 from crosswind.system.orchestrator.control_plane import state_machine
 from crosswind.system.orchestrator.control_plane.replica import Replica

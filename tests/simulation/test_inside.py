@@ -1,5 +1,5 @@
 """What watches a simulated cluster from inside, shown by planted bugs. What it is told is told by hand in
-tests/checkers/raft/test_inside.py."""
+tests/checkers/raft/test_watchdog.py."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 
-from crosswind.checkers.raft.inside import Watchdog
+from crosswind.checkers.raft.watchdog import Watchdog
 from crosswind.clusters.orchestrator.simulation.checks import Checks
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs
 from crosswind.clusters.orchestrator.simulation.node import SimNode
 from crosswind.clusters.orchestrator.simulation.probes import Probes
 from crosswind.harness import simulation
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.probe import probe
 from crosswind.system.orchestrator.client import Client
 from crosswind.system.orchestrator.control_plane.replica import Replica
@@ -278,5 +278,5 @@ def test_a_run_that_is_stopped_in_the_middle_does_not_blame_nodes_for_what_is_pe
             self.object("cause", "")
 
     monkeypatch.setattr(Checks, "looks", looks)
-    monkeypatch.setattr("crosswind.checkers.raft.inside.PATIENCE_NS", 0)
+    monkeypatch.setattr("crosswind.checkers.raft.watchdog.PATIENCE_NS", 0)
     assert probe(Plan("append", ("none",), 1, "simulator")).kinds == {"cause"}

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 import pytest
 
-from crosswind.checkers.raft.inside import Watchdog
+from crosswind.checkers.raft.watchdog import Watchdog
 from crosswind.clusters.machine.loop import VirtualLoop
 from crosswind.clusters.orchestrator.simulation import knobs as knobs_
 from crosswind.clusters.orchestrator.simulation.knobs import SHELL_EVERY, Knobs
@@ -22,7 +22,7 @@ from crosswind.clusters.orchestrator.simulation.stub import SimStub
 from crosswind.clusters.orchestrator.simulation.wal_disk import WalDisk
 from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness import simulation
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search import saved
 from crosswind.harness.search.probe import Probe, probe

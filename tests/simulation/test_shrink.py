@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from crosswind.harness.cli import main
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.search import saved
 from crosswind.harness.search.probe import Finding, Probe, probe

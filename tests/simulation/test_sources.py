@@ -21,9 +21,9 @@ SOURCES = sorted(
         *(
             "system/orchestrator/control_plane/replica.py",
             "system/orchestrator/control_plane/state_machine.py",
-            "checkers/raft/inside.py",
+            "checkers/raft/watchdog.py",
         ),
-        *("harness/load.py", "harness/injector.py", "harness/watch.py", "workloads/*.py"),
+        *("harness/clients/load.py", "harness/injection/injector.py", "harness/watch.py", "workloads/*.py"),
         *(
             "system/orchestrator/client.py",
             "system/orchestrator/worker/agent.py",

@@ -18,7 +18,7 @@ import pytest
 from crosswind.clusters.orchestrator.simulator import SimCluster
 from crosswind.harness.cli import main
 from crosswind.harness.commands import pasteable
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search import saved
 from crosswind.harness.search.executors import pool, processes
 from crosswind.harness.search.probe import Finding, Probe, probe

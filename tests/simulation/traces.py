@@ -7,7 +7,7 @@ import sys
 
 from crosswind.clusters.orchestrator import sites
 from crosswind.clusters.orchestrator.simulation.knobs import drawn
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.probe import probe
 from crosswind.harness.simulation import Tuning
 

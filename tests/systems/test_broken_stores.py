@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 import pytest
 
 from crosswind.checkers.verdict import Validity
+from crosswind.harness.adapters.fault_matrix import faults
 from crosswind.harness.errors import PlanError
-from crosswind.harness.fault_matrix import faults
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis import schedule
 from crosswind.nemesis.nemesis import Step

@@ -6,7 +6,7 @@
 import pytest
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.fault_matrix import faults
+from crosswind.harness.adapters.fault_matrix import faults
 from tests.systems.stores import described, on_hosts
 from tests.systems.test_broken_stores import (
     AROUND,

@@ -17,11 +17,11 @@ from crosswind.clusters.container.addresses import end_of
 from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.sidecar import image
-from crosswind.clusters.user.compose import ComposeCluster
-from crosswind.harness.plan import Plan
+from crosswind.clusters.user.backends.compose import ComposeCluster
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.reports.stored import record
-from tests.clusters.docker_lab import docker
+from tests.clusters.orchestrator.docker_lab import docker
 
 pytestmark = [pytest.mark.docker(images=False), pytest.mark.usefixtures("etcd_image")]
 HERE = Path(__file__).parent / "compose"

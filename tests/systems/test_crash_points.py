@@ -6,7 +6,7 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.reports.stored.record import load
 from crosswind.reports.terminal.text import findings_of

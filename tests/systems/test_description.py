@@ -13,9 +13,9 @@ import pytest
 
 import crosswind
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.user.local import SystemCluster
+from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.errors import PlanError
-from crosswind.harness.system import misspelled
 from crosswind.system import SYSTEMS
 from crosswind.system.description import KNOWN, Description
 from crosswind.system.etcd import Etcd

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from crosswind.harness.adapters.fault_matrix import WAYS, faults
 from crosswind.harness.errors import PlanError
-from crosswind.harness.fault_matrix import WAYS, faults
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import cluster_of
 from crosswind.harness.search.probe import probe
 from crosswind.system.interface import Fault, Node

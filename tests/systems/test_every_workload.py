@@ -17,11 +17,11 @@ from crosswind.checkers import CHECKERS
 from crosswind.checkers.history import History
 from crosswind.checkers.judging import judge
 from crosswind.checkers.verdict import Validity, Verdict
+from crosswind.harness.adapters.system import subject
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.errors import PlanError
-from crosswind.harness.load import Load
-from crosswind.harness.plan import Plan
-from crosswind.harness.recorder import Recorder
-from crosswind.harness.system import subject
+from crosswind.harness.planning.plan import Plan
 from crosswind.workloads import WORKLOADS, lock
 from tests.required import lacking
 

@@ -11,8 +11,9 @@ import pytest
 
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict, conclude
 from crosswind.clusters.user import base
-from crosswind.harness import judge, simulation
-from crosswind.harness.plan import Plan
+from crosswind.harness import simulation
+from crosswind.harness.judging import judge
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.harness.trial import Trial
 from crosswind.nemesis.targets import choose_nodes

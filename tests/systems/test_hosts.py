@@ -19,10 +19,10 @@ import crosswind
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.process_tree import ENDED, descendants, process_state
 from crosswind.clusters.netns.hosts import probe
-from crosswind.clusters.user.hosts import HostsCluster
-from crosswind.harness import network
+from crosswind.clusters.user.backends.hosts import HostsCluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning import network
+from crosswind.harness.planning.plan import Plan
 from crosswind.system.etcd import Etcd
 from crosswind.system.loading import word_of
 from tests.systems.stores.described import Quorum
@@ -237,8 +237,8 @@ def test_a_script_hits_exchanges_and_packets(hosts):
 
 MOVED = """
 import pytest
-from crosswind.clusters.netns.hosts.inside import is_inside
-from crosswind.harness.network import move_test
+from crosswind.clusters.netns.hosts.client_host import is_inside
+from crosswind.harness.planning.network import move_test
 
 @pytest.fixture(scope="module")
 def cluster():

@@ -9,7 +9,7 @@ import pytest
 from crosswind.clusters.user.options import Options
 from crosswind.harness.cli.systems import version
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.system.loading import word_of
 
 
@@ -44,7 +44,7 @@ def test_the_included_systems_load_without_their_libraries():
     program = """if True:
         import sys
         sys.modules.update(dict.fromkeys(["psycopg", "pymysql", "pymongo", "pika"]))
-        from crosswind.harness.system import SYSTEMS, subject
+        from crosswind.harness.adapters.system import SYSTEMS, subject
         assert all(subject(name).workloads for name in SYSTEMS)
     """
     subprocess.run([sys.executable, "-c", program], check=True)

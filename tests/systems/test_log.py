@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import write

@@ -8,7 +8,7 @@ import pytest
 import crosswind
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis import NEMESES, schedule
 from crosswind.nemesis.in_force import in_force

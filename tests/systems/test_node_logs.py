@@ -18,7 +18,7 @@ from crosswind.clusters.logs.files import find, fixed_part, log_of
 from crosswind.clusters.logs.follower import LogFollower
 from crosswind.clusters.logs.settings import LogSettings
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.system.loading import word_of
 from tests.systems.stores.described import Setsid
 from tests.systems.test_broken_stores import POWER_OFF, run

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.reports.stored import record
 from crosswind.system.interface import Start

@@ -17,7 +17,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.disks.disk import Disk
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis import schedule
 from crosswind.nemesis.nemesis import Step

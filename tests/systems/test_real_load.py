@@ -9,7 +9,7 @@ from crosswind.checkers.history import History
 from crosswind.checkers.judging import judge
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.clock import HostClock
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
 
 pytestmark = [

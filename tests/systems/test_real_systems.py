@@ -14,7 +14,7 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import write

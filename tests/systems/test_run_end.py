@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 import crosswind
-from crosswind.clusters.user.client_routes import GIVEN, ClientRoutes
-from crosswind.harness.plan import Plan
+from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
+from crosswind.harness.planning.plan import Plan
 from crosswind.reports.stored.record import load
 from crosswind.system.interface import Address, Node
 from crosswind.workloads.answers import ShapeError
@@ -26,7 +26,7 @@ RULES = {}
 @pytest.fixture(autouse=True)
 def short_runs(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("crosswind.harness.roll_call.PAUSE_S", 0.02)
+    monkeypatch.setattr("crosswind.harness.clients.roll_call.PAUSE_S", 0.02)
     monkeypatch.setattr(sys.modules["crosswind.checkers.runs.progress"], "lag_within", lambda *_: 0)
     monkeypatch.setattr(Plan, "length_s", property(lambda plan: 0.8 if plan.nemeses == ("none",) else 3))
     ELEMENTS.clear()

@@ -16,8 +16,8 @@ import pytest
 import crosswind
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.user.fault_commands import fill
-from crosswind.clusters.user.running import RunningCluster
+from crosswind.clusters.user.backends.fault_commands import fill
+from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.harness.errors import PlanError
 from crosswind.system import example
 
@@ -72,7 +72,7 @@ def test_commands_are_the_faults_of_a_run(store: None) -> None:
 
 @pytest.mark.slow
 def test_a_fault_without_effect_is_never_green(store: None, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("crosswind.clusters.user.fault_commands.EFFECT_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("crosswind.clusters.user.backends.fault_commands.EFFECT_TIMEOUT_S", 0.1)
     with pytest.raises(AssertionError, match=r"(?s)coverage: .*partition of . -> . had no effect"):
         crosswind.run(Untouched, time_limit_s=3, rate=40, seed=1)
 
@@ -112,7 +112,7 @@ def test_a_fault_that_nobody_waits_for_is_shown_and_ends(
 HARNESS_THAT_IS_KILLED = """
 import asyncio, os, sys
 from pathlib import Path
-from crosswind.clusters.user.running import RunningCluster
+from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.system.interface import Fault
 
 class System:
@@ -164,7 +164,7 @@ def test_a_lost_connection_does_not_end_a_fault(undo, code, ends, tmp_path, monk
         await cluster._acts["pause", ("a",)].dismiss_guard()
 
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("crosswind.clusters.user.fault_commands.EFFECT_TIMEOUT_S", 5 if ends else 0)
+    monkeypatch.setattr("crosswind.clusters.user.backends.fault_commands.EFFECT_TIMEOUT_S", 5 if ends else 0)
     asyncio.run(test())
     assert (f"undo: {undo}" in capsys.readouterr().err) == (not ends)
 
@@ -173,7 +173,7 @@ def test_a_lost_connection_does_not_end_a_fault(undo, code, ends, tmp_path, monk
 def test_a_fault_that_stays_fails_the_run_and_no_command_is_saved(store, monkeypatch):
     say = "echo swordfish;"
     monkeypatch.setattr(Store, "faults", {"pause": crosswind.Fault(say, f"{say} exit 255", say)})
-    monkeypatch.setattr("crosswind.clusters.user.fault_commands.EFFECT_TIMEOUT_S", 0)
+    monkeypatch.setattr("crosswind.clusters.user.backends.fault_commands.EFFECT_TIMEOUT_S", 0)
     with pytest.raises((AssertionError, ClusterError), match="by hand"):
         crosswind.run(Store, nemesis="pause", time_limit_s=3, rate=40, seed=1)
     saved = [file for file in Path().rglob("*") if file.is_file()]

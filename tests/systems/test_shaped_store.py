@@ -8,8 +8,8 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import SharedDataError
-from crosswind.harness.judge import judge
-from crosswind.harness.plan import Plan
+from crosswind.harness.judging.judge import judge
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.nemesis import schedule
 from crosswind.nemesis.nemesis import Step

@@ -7,7 +7,7 @@ import pytest
 import crosswind
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import cluster_of, run_plan
 from crosswind.system.etcd import PREVIOUS
 from crosswind.system.loading import word_of

@@ -95,7 +95,7 @@ def test_a_leader_that_was_hit_and_never_replaced_proves_nothing() -> None:
 def test_a_mistake_in_the_file_shows_before_any_fault(
     system: type[Any], error: type[Exception], said: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("crosswind.harness.system.REHEARSAL_DEADLINE_S", 0.5)
+    monkeypatch.setattr("crosswind.harness.adapters.system.REHEARSAL_DEADLINE_S", 0.5)
     with pytest.raises(error, match=said):
         crosswind.run(system, nemesis="partition")
 

@@ -6,12 +6,12 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from crosswind.checkers.history import History
-from crosswind.clusters.user.client import Calls, UserClient
-from crosswind.clusters.user.client_routes import ClientRoutes
-from crosswind.harness.load import Load
-from crosswind.harness.plan import Plan
-from crosswind.harness.recorder import Recorder
-from crosswind.harness.roll_call import RollCall
+from crosswind.clusters.user.clients.client import Calls, UserClient
+from crosswind.clusters.user.clients.routes import ClientRoutes
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.recorder import Recorder
+from crosswind.harness.clients.roll_call import RollCall
+from crosswind.harness.planning.plan import Plan
 from crosswind.system.interface import Node
 
 NODES = {name: Node(name, Path(), {}, {}) for name in ("a", "b")}

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.namespaces import IPC, MOUNTS, NAMES, NODEV, NOEXEC, NOSUID, PIDS
-from crosswind.clusters.netns.hosts.inside import overlay
+from crosswind.clusters.netns.hosts.client_host import overlay
 
 TMP, RUN, SHARED_MEMORY = Path("/tmp"), Path("/run"), Path("/dev/shm")
 RESOLVER = Path("/etc/resolv.conf")

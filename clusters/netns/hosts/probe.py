@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.supervisor_client import python_env
-from crosswind.clusters.netns.hosts import inside
+from crosswind.clusters.netns.hosts import client_host
 from crosswind.clusters.netns.hosts.boot import Host
 from crosswind.clusters.netns.hosts.switch import Switch
 from crosswind.clusters.netns.network import Network
@@ -33,11 +33,11 @@ def refusal() -> str:
     """Return in one line why there can be no hosts here, and the remedy; "" if there can."""
     if sys.platform != "linux":
         return f"hosts need Linux; use a virtual machine, or Docker with `{IN_DOCKER}`"
-    if inside.is_inside():
+    if client_host.is_inside():
         return ""
     with TemporaryDirectory() as directory:
         done = subprocess.run(
-            inside.command([sys.executable, "-P", "-m", __name__, directory]),
+            client_host.command([sys.executable, "-P", "-m", __name__, directory]),
             env=python_env(os.environ),
             stdin=subprocess.DEVNULL,
             capture_output=True,

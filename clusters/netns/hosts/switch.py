@@ -12,7 +12,7 @@ from functools import partial
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.netns.ends import CLIENTS, End
-from crosswind.clusters.netns.hosts import inside
+from crosswind.clusters.netns.hosts import client_host
 
 INTERFACE = "eth0"
 SUBNET = "10.77.0"
@@ -37,7 +37,7 @@ class Switch:
         """Connect these nodes and the host of this process. Raises ClusterError."""
         from pyroute2 import NetlinkError
 
-        if not inside.is_inside():
+        if not client_host.is_inside():
             raise ClusterError(
                 "hosts can be reached only from among them; put `crosswind shell --` before the command"
             )
@@ -48,7 +48,7 @@ class Switch:
             raise ClusterError(
                 f"the hosts cannot be connected: {error}; try `sudo modprobe -a veth bridge`"
             ) from None
-        inside.publish({name: end.addresses[0] for name, end in self.ends.items()})
+        client_host.publish({name: end.addresses[0] for name, end in self.ends.items()})
 
     def close(self) -> None:
         """Remove the network. Idempotent."""
@@ -100,12 +100,12 @@ class Switch:
         _unplug()
         spaces = {CLIENTS: self._hold()}
         for name in nodes:
-            inside.new_network()
+            client_host.new_network()
             spaces[name], self.unix_tables[name] = self._hold(), self._hold("net/unix")
         numbers = {name: number for number, name in enumerate(nodes, 1)} | {CLIENTS: 100}
         for name, number in numbers.items():
             self.ends[name] = End(f"/proc/{os.getpid()}/fd/{spaces[name]}", (f"{SUBNET}.{number}",))
-        inside.new_network()
+        client_host.new_network()
         self._hold()
         with IPRoute(groups=0) as links:
             links.link("add", ifname="switch", kind="bridge", br_mcast_snooping=0, state="up")

@@ -6,10 +6,10 @@ from collections import deque
 from collections.abc import Sequence
 from typing import Any
 
-from crosswind.clusters.orchestrator.simulation.claims import Claims
 from crosswind.clusters.orchestrator.simulation.duties import SECOND_NS, Duties
 from crosswind.clusters.orchestrator.simulation.handling import Handling
 from crosswind.clusters.orchestrator.simulation.knobs import MS, Knobs
+from crosswind.clusters.orchestrator.simulation.log_checks import Claims
 from crosswind.clusters.orchestrator.simulation.probes import Probes
 from crosswind.clusters.orchestrator.simulation.watching import Watched, Watching
 from crosswind.system.orchestrator.control_plane.replica import NotLeader, Outcome, ReadDone, ReadOutcome

@@ -9,7 +9,7 @@ from crosswind.checkers.judging import JUDGES
 from crosswind.checkers.linear.operations import IMPOSSIBLE, Model
 from crosswind.checkers.own.asserts import own_verdicts
 from crosswind.checkers.own.operations import completion_value
-from crosswind.harness.own_checks import own_checks
+from crosswind.harness.judging.own_checks import own_checks
 
 
 def history(calls):

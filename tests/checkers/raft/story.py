@@ -1,4 +1,4 @@
-"""Tells the watchdog (checkers/raft/inside.py) by hand what the nodes of a cluster do, a line each."""
+"""Tells the watchdog (checkers/raft/watchdog.py) by hand what the nodes of a cluster do, a line each."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from crosswind.checkers.raft.inside import PATIENCE_NS, Watchdog
+from crosswind.checkers.raft.watchdog import PATIENCE_NS, Watchdog
 from crosswind.system.orchestrator.raft.log import EntryKind, LogEntry
 from crosswind.system.orchestrator.raft.records import Append, HardState, Truncate
 

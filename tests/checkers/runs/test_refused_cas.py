@@ -13,7 +13,7 @@ from crosswind.checkers.online.stored import StoredOps
 from crosswind.checkers.runs.refused_cas import NOT_REPLACED, with_refused_cas
 from crosswind.checkers.shared import part_of
 from crosswind.checkers.verdict import Validity
-from crosswind.harness.judge import data_verdicts
+from crosswind.harness.judging.judge import data_verdicts
 from crosswind.reports.rules import rule_of
 from crosswind.reports.stored.record import Run
 from tests.checkers.build import Did, cas, fault, ops, read, write

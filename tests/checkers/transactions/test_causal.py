@@ -17,7 +17,7 @@ from crosswind.checkers.transactions.consistency import forbids, model_of
 from crosswind.checkers.transactions.micro_ops import to_columns
 from crosswind.checkers.transactions.strongest import strongest
 from crosswind.checkers.transactions.verify import WrongOrderError, verify
-from crosswind.harness.plan import Plan
+from crosswind.harness.planning.plan import Plan
 from crosswind.harness.recording import Recording
 from tests.checkers.transactions.transaction_histories import (
     at_once,

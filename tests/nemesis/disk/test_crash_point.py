@@ -9,10 +9,10 @@ import pytest
 from crosswind.checkers.history import History
 from crosswind.checkers.runs.coverage import coverage
 from crosswind.clusters.machine.clock import VirtualClock
+from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.errors import PlanError
-from crosswind.harness.injector import Injector
-from crosswind.harness.plan import Plan
-from crosswind.harness.recorder import Recorder
+from crosswind.harness.injection.injector import Injector
+from crosswind.harness.planning.plan import Plan
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.nemesis.schedule import ScheduleError, draw, from_json, to_json
 from crosswind.reports import points

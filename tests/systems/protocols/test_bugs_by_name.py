@@ -9,7 +9,7 @@ import pytest
 from celery import Celery
 
 import crosswind
-from crosswind.harness.system import lacks
+from crosswind.harness.adapters.system import lacks
 from tests.required import lacking
 
 pytestmark = [pytest.mark.slow, pytest.mark.systems]

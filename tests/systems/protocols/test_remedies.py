@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import crosswind
-from crosswind.harness.system import lacks
+from crosswind.harness.adapters.system import lacks
 
 
 @pytest.fixture(autouse=True)

@@ -10,7 +10,7 @@ import crosswind
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.ssh.machine import machines
-from crosswind.clusters.user.machines import SshCluster
+from crosswind.clusters.user.backends.machines import SshCluster
 
 PORT = 7100
 COMMAND = "{python} {here}/app/node.py {listen.port}"

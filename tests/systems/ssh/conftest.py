@@ -19,7 +19,7 @@ def started_bed(tmp_path_factory):
 def bed(started_bed, monkeypatch, tmp_path):
     """Run the test at the harness of the machines. Afterwards nothing of it may be left on them."""
     monkeypatch.setenv("CROSSWIND_SSH", started_bed.command)
-    monkeypatch.setattr("crosswind.harness.machines._SURVEYS", {})
+    monkeypatch.setattr("crosswind.harness.planning.machines._SURVEYS", {})
     monkeypatch.chdir(tmp_path)
     with started_bed.entered():
         yield started_bed

@@ -1,0 +1,67 @@
+"""Names the requests that change a disk: a call and a kind of file, such as `rename dump.tmp`."""
+
+from __future__ import annotations
+
+import os
+import stat
+
+from crosswind.clusters.disks.fuse import protocol, xattrs
+from crosswind.clusters.disks.fuse.protocol import Op, Set
+from crosswind.clusters.disks.kinds import Kinds, kind_of
+from crosswind.clusters.disks.node import UNNAMED, Node
+
+# {request: its call, and where the name of its file begins; None: the request is about the node itself}
+CALLS: dict[int, tuple[str, int | None]] = {
+    Op.WRITE: ("write", None),
+    Op.FSYNC: ("sync", None),
+    Op.FSYNCDIR: ("sync", None),
+    Op.SYNCFS: ("syncfs", None),
+    Op.FALLOCATE: ("allocate", None),
+    Op.SETATTR: ("truncate", None),
+    Op.CREATE: ("create", protocol.CREATE.size),
+    Op.MKNOD: ("create", protocol.MKNOD.size),
+    Op.MKDIR: ("mkdir", protocol.MKDIR.size),
+    Op.SYMLINK: ("link", 0),
+    Op.LINK: ("link", protocol.LINK.size),
+    Op.RENAME: ("rename", protocol.RENAME.size),
+    Op.RENAME2: ("rename", protocol.RENAME2.size),
+    Op.UNLINK: ("remove", 0),
+    Op.RMDIR: ("remove", 0),
+    Op.TMPFILE: ("create", None),
+    Op.SETXATTR: ("setxattr", None),
+    Op.REMOVEXATTR: ("removexattr", None),
+}
+
+
+def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None:
+    """Return the name of a request of CALLS, or None if no crash point is there."""
+    if op == Op.WRITE and protocol.WRITE.unpack_from(body)[3] & protocol.FROM_CACHE:
+        return None  # the kernel writes mapped pages back, which it also does for a killed program
+    if op == Op.SETATTR and not protocol.SETATTR.unpack_from(body)[0] & Set.SIZE:
+        return None
+    if op in (Op.SETXATTR, Op.REMOVEXATTR) and not xattrs.is_supported(op, body):
+        return None
+    call, name_at = CALLS[op]
+    parts = [kind_of(UNNAMED)] if op == Op.TMPFILE else []
+    if name_at is not None:
+        name = protocol.names(body[name_at:])[0]
+        if op == Op.CREATE:
+            temporary = is_mkstemp(body)
+        else:
+            temporary = name in node.entries and node.entries[name].temporary_name == name
+        parts.append(kind_of(name, temporary=temporary))
+    while node.parent is not None:
+        parts.append(kind_of(node.name, temporary=node.name == node.temporary_name))
+        node = node.parent
+    return f"{call} {kinds.path(parts[::-1])}"
+
+
+def is_mkstemp(create: memoryview) -> bool:
+    """Return whether a CREATE has the flags and the mode that mkstemp uses."""
+    flags, mode, _, _ = protocol.CREATE.unpack_from(create)
+    return bool(flags & os.O_EXCL and flags & os.O_RDWR) and stat.S_IMODE(mode) == stat.S_IRUSR | stat.S_IWUSR
+
+
+def point_of(call: str) -> str:
+    """Return the side of a call at which a crash tells most: before data is written, after a name has changed."""
+    return f"{'before' if call.startswith(('write', 'sync', 'allocate')) else 'after'} {call}"

@@ -1,0 +1,109 @@
+"""The clients' host: an empty network with its own /etc/hosts, in which all code of a test runs.
+
+A process with threads cannot enter a user namespace, and libraries in C open sockets in threads of their own. So
+a new process enters, and then executes the program:
+
+    python -m crosswind.clusters.netns.hosts.client_host PARENT_PID COMMAND…
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+import signal
+import socket
+import struct
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from crosswind.clusters.machine import namespaces
+from crosswind.clusters.machine.environment import WEB_PROXIES
+
+HOSTS = Path("/etc/hosts")
+_SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
+
+
+def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:
+    """Return the command that runs a program on a new clients' host. A child ends with the calling thread."""
+    return [sys.executable, "-P", "-m", __name__, str(os.getpid() if as_child else 0), *program]
+
+
+def is_inside() -> bool:
+    """Return whether this process is on a clients' host, so that it may change the network and /etc/hosts."""
+    try:
+        with HOSTS.open(errors="replace") as file:
+            return file.readline() == _heading()
+    except OSError:
+        return False
+
+
+def publish(addresses: Mapping[str, str]) -> None:
+    """Let all hosts resolve these names."""
+    assert is_inside(), "this is the machine's own /etc/hosts"
+    with HOSTS.open("r+") as file:  # the heading stays readable all the time
+        file.write(_hosts(addresses))
+        file.truncate()
+
+
+def new_network() -> None:
+    """Move this thread into a new network namespace, whose loopback interface is up."""
+    namespaces.unshare(namespaces.NETWORK)
+    with socket.socket() as any_socket:
+        fcntl.ioctl(any_socket, _SIOCSIFFLAGS, struct.pack("16sH22x", b"lo", _IFF_UP))
+    for name, value in (
+        ("ipv4/ip_unprivileged_port_start", "0"),
+        ("ipv6/conf/default/disable_ipv6", "1"),  # link-local addresses would lead around the faults
+        ("bridge/bridge-nf-call-iptables", "0"),
+    ):
+        if (setting := Path("/proc/sys/net", name)).exists():
+            setting.write_text(value)
+
+
+def overlay(files: Mapping[Path, str]) -> None:
+    """Give those of the files that exist another content, in this mount namespace only."""
+    existing = [path for path in files if path.exists()]
+    namespaces.mount("tmpfs", "/tmp")
+    for path in existing:
+        Path("/tmp", path.name).write_text(files[path])
+        namespaces.bind(Path("/tmp", path.name), path)
+    namespaces.unmount("/tmp")
+
+
+def _heading() -> str:
+    return f"# Crosswind's hosts; the clients are in {Path('/proc/self/ns/net').readlink()}\n"
+
+
+def _hosts(addresses: Mapping[str, str]) -> str:
+    names = {"localhost": "127.0.0.1", socket.gethostname(): "127.0.0.1", **addresses}
+    return _heading() + "".join(f"{ip} {name}\n" for name, ip in names.items()) + "::1 ip6-localhost\n"
+
+
+def _enter() -> None:
+    namespaces.become_admin()
+    namespaces.unshare(namespaces.MOUNTS)
+    new_network()
+    files = {HOSTS: _hosts({}), Path("/etc/resolv.conf"): "nameserver 127.0.0.1\n"}
+    # The machine's resolvers listen on Unix sockets, which a network namespace does not hide.
+    if (switch := Path("/etc/nsswitch.conf")).exists():
+        files[switch] = re.sub(r"(?m)^hosts:.*", "hosts: files", switch.read_text())
+    overlay(files)
+    if Path("/run/nscd").is_dir():
+        namespaces.mount("tmpfs", "/run/nscd")
+
+
+def _main(parent: str, *program: str) -> None:
+    try:
+        _enter()
+        if int(parent):
+            namespaces.end_with(int(parent))
+        for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
+            signal.signal(ignored_by_python, signal.SIG_DFL)
+        os.execvpe(program[0], program, {k: v for k, v in os.environ.items() if k.lower() not in WEB_PROXIES})
+    except OSError as error:
+        sys.exit(f"{error.filename or 'namespaces'}: {error.strerror}")
+
+
+if __name__ == "__main__":
+    _main(*sys.argv[1:])

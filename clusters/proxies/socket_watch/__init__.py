@@ -1,0 +1,1 @@
+"""Watches the nodes' sockets, to tell who calls, and which traffic no fault can reach."""

@@ -1,0 +1,144 @@
+"""Any system as local processes, each node on a host of its own (netns/hosts/)."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
+from functools import partial
+from ipaddress import ip_address
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.netns.hosts.boot import Host
+from crosswind.clusters.netns.hosts.switch import Switch
+from crosswind.clusters.netns.hosts.unix_sockets import UnixSockets
+from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Network
+from crosswind.clusters.process.supervised import Supervised
+from crosswind.clusters.proxies.socket_watch import sockets
+from crosswind.clusters.proxies.socket_watch.harmless import Harmless
+from crosswind.clusters.user.backends.local import DELAY_S, SystemCluster
+from crosswind.system.interface import Address, Node
+
+
+class HostsCluster(HasNetwork, SystemCluster):
+    """A cluster for a process that is on the clients' host. With links=False, nodes have no delay between them."""
+
+    capabilities = Supervised.capabilities | BETWEEN_NODES | WITH_CLIENTS | {"points"}
+    bind_hint = ""
+
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str], **how: Any) -> None:
+        super().__init__(system, seed, nodes, **how | {"clients": True})
+        self._is_scripted = self.traps is not None
+        if not self.description.parts:  # the replicas of a database keep their connections untouched
+            self.traps = None
+            if self.decryption.links:
+                raise ClusterError('on hosts, decrypt needs a system with `roles`; use network="proxies"')
+        self._past_faults: Facts = {}
+        self._switch = Switch()
+        self._watching: asyncio.Task[None] | None = None
+
+    async def _connect(self) -> Facts:
+        delay_ms = DELAY_S * 1e3 if self._has_links else 0.0
+        shaper = asyncio.create_task(Network.start(self._seed, delay_ms=delay_ms, ended=self._fail))
+        try:
+            await asyncio.sleep(0)  # its process starts while we make the network
+            self._switch.open(self.nodes)
+        finally:
+            self._network = await shaper
+        await self._network.move(self._switch.ends)
+        await self._ask("open_processes")
+        if self._is_scripted:
+            self._network.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
+            ends = {name: asdict(end) for name, end in self._switch.ends.items()}
+            self._past_faults = await self._ask(
+                "open_relays",
+                tapped=bool(self.traps),
+                ends=ends,
+                ports=dict(self.layout.ports),
+                seed=self._seed,
+            )
+        said = self.description.harmless
+        self._harmless = Harmless([said] if isinstance(said, str) else list(said), self.layout.ports)
+        private = [self._data_dir / name for name in self.nodes]
+        self._sockets = UnixSockets(self._switch.unix_tables, private, self._harmless.unix)
+        self._watching = asyncio.create_task(self._sockets.watch())
+        book = {
+            name: {port: f"{self._switch.ends[name].addresses[0]}:{number}" for port, number in ports.items()}
+            for name, ports in self.layout.ports.items()
+        }
+        return {"real": book, "public": book}
+
+    async def stop(self) -> None:
+        if self._watching:
+            self._watching.cancel()
+        try:
+            await super().stop()
+        finally:
+            network, self._network = self._network, None
+            if network:
+                await network.close()
+            self._switch.close()
+
+    async def _placed(self, name: str, command: Sequence[str]) -> Facts:
+        disk = [await self._disks.namespace(name)] if self._disks else []
+        host = Host(
+            name,
+            joins=[self._switch.ends[name].namespace, *disk],
+            directory=str(self._places[name].directory),
+            tmp=str(self._data_dir / f"{name}.tmp"),
+            hidden=[str(self._data_dir / other) for other in self.nodes if other != name],
+        )
+        return {"argv": command, "host": asdict(host)}
+
+    def node(self, name: str) -> Node:
+        """Return a node; for a script, with addresses that lead past all faults."""
+        node = super().node(name)
+        book = {port: Address(text) for port, text in self._past_faults.get(name, node.address).items()}
+        return replace(node, address=book)
+
+    def _dialled(self) -> Mapping[str, Node]:
+        return self._direct
+
+    async def _look(self, name: str) -> bool | None:
+        return await self._shaper.poll(name, partial(super()._look, name))
+
+    async def _ready(self, node: Node) -> bool:
+        """While a fault is between the clients and the node, try its ports from its own host."""
+        ask = partial(super()._ready, node)
+        if isinstance(self._of_node[node.name].ready, str):
+            return await ask()
+        ready = await self._shaper.poll(node.name, ask)
+        if ready is None:
+            await asyncio.to_thread(self._switch.dial, node.name, self.layout.ports[node.name].values())
+        return ready is not False
+
+    async def bypasses(self) -> list[str]:
+        self._sockets.look()
+        return list(self._sockets.seen.values())
+
+    async def unwatched(self) -> list[str]:
+        """Return a sentence for each TCP port without a name that other hosts can reach.
+
+        Packet faults reach such traffic, but no relay sees its exchanges.
+        """
+        from crosswind.clusters.relays import RELAY_PORTS  # with pyroute2
+
+        said: list[str] = []
+
+        def look(name: str) -> None:
+            bound = (one.local for one in sockets.tcp(sockets.LISTENING))
+            for port in sorted({port for host, port in bound if not ip_address(host).is_loopback}):
+                if not (
+                    port in RELAY_PORTS or self._harmless.names(name, port) or self._harmless.tcp(name, port)
+                ):
+                    remedy = f'add it to its ports, or declare harmless = ("tcp:{port}",)'
+                    said.append(f"{name} listens at port {port}, which is not watched; {remedy}")
+
+        for name in self.nodes:
+            await asyncio.to_thread(self._switch.on_host, name, partial(look, name))
+        return said
+
+    async def still_harmed(self) -> list[str]:
+        return [*await super().still_harmed(), *await self._shaper.still_harmed()]

@@ -1,0 +1,304 @@
+"""Any system on other machines, one for each node, over SSH (ssh/)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.logs.files import OUTPUT, Source
+from crosswind.clusters.machine import scratch
+from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Links
+from crosswind.clusters.ssh import names
+from crosswind.clusters.ssh.connection import Connection
+from crosswind.clusters.ssh.disks import MachineDisks
+from crosswind.clusters.ssh.fleet import Fleet, every, refusal
+from crosswind.clusters.ssh.links import MachineLinks
+from crosswind.clusters.ssh.machine import Machine
+from crosswind.clusters.ssh.shipping import Shipping
+from crosswind.clusters.user.backends.hosts import HostsCluster
+from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.system.description import Description, is_package, lacks
+from crosswind.system.interface import Address, Node
+
+
+def abilities(system: Description, needs: Collection[str]) -> list[str]:
+    """Return what machines must allow (ssh/fleet.py) for a system, and for faults with these capabilities."""
+    wanted = {
+        "hosts": system.network == "hosts",
+        "links": not (BETWEEN_NODES | WITH_CLIENTS).isdisjoint(needs),
+        "disks": not {"power", "disk", "disk-files"}.isdisjoint(needs),
+        "clocks": "clock" in needs,
+    }
+    return [ability for ability in wanted if wanted[ability]]
+
+
+def required(system: Description, role: str) -> dict[str, str]:
+    """Return `requires` of a system and of one of its roles."""
+    return {**system.requires, **(system.parts[role].requires if role in system.parts else {})}
+
+
+def not_installed(machine: str, requires: Mapping[str, str], found: Collection[str]) -> str:
+    """Return a line about the programs and files that a machine lacks, or "". Python packages are the clients'."""
+    missing = {name: how for name, how in requires.items() if name not in found and not is_package(name)}
+    remedy = " && ".join(dict.fromkeys(missing.values()))
+    where = f"on {machine}{', nor here' * all(map(lacks, missing))}"
+    return f"not installed {where}: {', '.join(missing)}; to install: {remedy}" if missing else ""
+
+
+class SshCluster(HasNetwork, SystemCluster):
+    """The nodes take the first of `machines`. needs: the capabilities that the run's faults need
+
+    Here and on each machine, a link with the same path leads to the cluster's directory. So `start` can write files
+    and name them, and the logs that arrive lie where those of local nodes do.
+    """
+
+    name = "ssh"
+    capabilities = HostsCluster.capabilities
+    bind_hint = "; does another program on its machine use that port?"
+
+    def __init__(
+        self,
+        system: Any,
+        seed: int,
+        nodes: Sequence[str],
+        *,
+        machines: Sequence[Machine],
+        needs: Collection[str] = (),
+        **how: Any,
+    ) -> None:
+        super().__init__(system, seed, nodes, **how | {"clients": True})
+        self._fleet = Fleet(dict(zip(self.nodes, machines[: len(self.nodes)], strict=True)))
+        self._needed = abilities(self.description, needs)
+        self._disks = MachineDisks(self._fleet) if self._disks else None
+        self._links: MachineLinks | None = None
+        self._no_links = "faults of links need a running cluster"
+        self._following: set[asyncio.Task[None]] = set()
+        self._undo = contextlib.ExitStack()
+        self.logs = self.logs  # made now, its copies have a path that outlasts the link
+        self._shipping = {
+            node: Shipping(
+                it, scratch.link_of(self._fleet.token), required(self.description, self.roles[node])
+            )
+            for node, it in self._fleet.of.items()
+        }
+
+    @classmethod
+    def check_disks(cls) -> None:
+        """Do nothing: the machines are asked."""
+
+    def machines(self) -> Facts:
+        """Return {node: what the report says of its machine}. "lost": why the harness gave it up, or ""."""
+        return {
+            node: {
+                "name": it.name,
+                "address": self._fleet.dialled.get(node),
+                "python": it.facts.get("version"),
+                "is_root": it.facts.get("is_root"),
+                "worst_lag_ns": it.worst_lag_ns,
+                "lost": it.lost if it.facts else "",
+            }
+            for node, it in self._fleet.of.items()
+        }
+
+    # Starting and stopping.
+
+    async def _supervise(self) -> None:
+        """Start a local supervisor too, which measures how late this host is."""
+        self._data_dir.mkdir(parents=True, exist_ok=True)
+        self._hosts_file = self._data_dir / "hosts.names" if names.own_mounts() else None
+        self._undo.callback(setattr, self, "_data_dir", self._data_dir)
+        self._data_dir = scratch.link(self._fleet.token, self._data_dir)
+        self._undo.callback(self._data_dir.unlink, missing_ok=True)
+        await every([super()._supervise(), self._fleet.open()])
+        await super()._ask("open_processes")
+        for machine in self._fleet.of.values():
+            machine.on_exit, machine.on_lost = self._note_exit, self._fail
+
+    async def _connect(self) -> Facts:
+        fleet = self._fleet
+        await fleet.each(self._expect_installed)
+        lacking = await fleet.lacks({"links", *self._needed})
+        if why := refusal(lacking, self._needed):
+            raise ClusterError(why)
+        await fleet.meet({node: ports.values() for node, ports in self.layout.ports.items()})
+        await fleet.each(lambda _, it: it.ask("name_nodes", addresses=fleet.dialled))
+        self._undo.enter_context(names.resolving(fleet.dialled, self._hosts_file))
+        self._no_links = refusal(lacking, ["links"]) or fleet.confusion()
+        if not self._no_links:
+            self._links = MachineLinks(fleet)
+            await self._links.open(self._seed)
+            for machine in fleet.of.values():
+                machine.on_moved = self._follow_addresses
+        elif "links" in self._needed:
+            raise ClusterError(self._no_links)
+        return {
+            kind: {
+                node: {it: f"{at[node]}:{port}" for it, port in of.items()}
+                for node, of in self.layout.ports.items()
+            }
+            for kind, at in (("real", fleet.listen), ("public", fleet.dialled))
+        }
+
+    async def _expect_installed(self, node: str, machine: Connection) -> None:
+        requires = required(self.description, self.roles[node])
+        if why := not_installed(machine.name, requires, await machine.ask("find", names=list(requires))):
+            raise ClusterError(why)
+
+    async def _open(self) -> None:
+        await super()._open()
+        for machine in self._fleet.of.values():
+            machine.worst_lag_ns = 0  # until now its agent was busy starting
+        for name, node in self._direct.items():  # a machine may bind another address than is dialled
+            dial = partial(_at, self._fleet.dialled[name])
+            self._direct[name] = replace(node, listen=dial(node.listen), address=dial(node.address))
+
+    async def stop(self) -> None:
+        for task in self._following:
+            task.cancel()
+        with self._undo:
+            try:
+                if self._supervision and not self._has_started:  # a failed start saves its logs afterwards
+                    await self._catch_up()
+                    await self.logs.read(ended=True)
+                await super().stop()
+            finally:
+                await self._fleet.close()
+
+    async def save_logs(self, into: Path) -> None:
+        await self._catch_up()
+        await super().save_logs(into)
+
+    async def _catch_up(self) -> None:
+        """Fetch the logs, and learn whether each machine has lasted: its silence would count against the system."""
+
+        async def hear(_: str, machine: Connection) -> None:
+            with contextlib.suppress(ClusterError):
+                await machine.catch_up()
+
+        await self._fleet.each(hear)
+
+    # Processes.
+
+    async def _ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Facts:
+        """Ask the machines of the nodes that a request names, or else all, and merge their answers."""
+        if verb == "measure":
+            await super()._ask(verb, **arguments)
+        if "name" in arguments:
+            asked = {arguments["name"]: arguments}
+        elif "names" in arguments:
+            asked = {name: arguments | {"names": [name]} for name in arguments["names"]}
+        else:
+            asked = dict.fromkeys(self.nodes, arguments)
+        merged: Facts = {}
+        for said in await every(
+            self._fleet.of[it].ask(verb, timeout_s=timeout_s, **of) for it, of in asked.items()
+        ):
+            merged |= {
+                key: merged.get(key, []) + of if isinstance(of, list) else of for key, of in said.items()
+            }
+        return merged
+
+    async def _runs(self, node: str) -> bool:
+        return node in (await self._fleet.of[node].ask("running"))["names"]
+
+    async def hear_exits(self) -> None:
+        await self._ask("running")
+
+    def _blame(self, facts: Facts) -> str | None:
+        it = self._fleet.of[facts["node"]]
+        return it.trouble and f"on {it.name}, {it.trouble.replace('TMPDIR', 'CROSSWIND_SSH_DIR')}"
+
+    def _is_root(self, name: str) -> bool:
+        return bool(self._fleet.of[name].facts["is_root"])
+
+    async def _start_node(self, name: str) -> Facts:
+        await self._fleet.of[name].catch_up()  # late lines of the last start must not pass for this one's
+        facts = await super()._start_node(name)
+        for book in (self._direct, self._places):
+            book[name] = replace(book[name], pid=None)  # here it would be some other process'
+        return facts
+
+    async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
+        for log in OUTPUT:
+            (self._data_dir / name / log).touch()
+        argv, env = await self._shipping[name].prepare(self._places[name].directory, argv, env)
+        return await self._ask("spawn", name=name, argv=argv, env=env, directory=str(self._data_dir / name))
+
+    async def _execute(self, name: str, argv: Sequence[str], files: Path, timeout_s: float) -> int | None:
+        machine = self._fleet.of[name]
+        argv, env = await self._shipping[name].prepare(self._places[name].directory, argv, {})
+        await machine.put(files / "stdin", (files / "stdin").read_bytes())
+        code: int | None = await machine.ask(
+            "run", timeout_s=timeout_s + 15, argv=argv, env=env, directory=str(files), within_s=timeout_s
+        )
+        await every(machine.fetch(files / log, files / log) for log in OUTPUT)
+        await machine.ask("remove", path=str(files))
+        return code
+
+    async def _wipe(self, name: str) -> None:
+        await super()._wipe(name)
+        self._shipping[name].forget(self._places[name].directory)
+
+    async def _log_sources(self, name: str) -> Mapping[str, Source]:
+        if name not in self._places:  # the start failed before any node had a directory
+            return {}
+        machine, mirror = self._fleet.of[name], self._data_dir / f"{name}.mirror"
+        await machine.catch_up()
+        files = await machine.mirror(self._places[name].directory, self._log_settings[name].files, mirror)
+        output = {log: Source(str(self._data_dir / name / log)) for log in OUTPUT}
+        return output | {file: Source(str(mirror / file)) for file in files}
+
+    # Links.
+
+    @property
+    def _shaper(self) -> Links:
+        if self._links is None:
+            raise ClusterError(self._no_links)
+        return self._links
+
+    def _follow_addresses(self) -> None:
+        """Let faults cover a machine's new address too, such as one that has failed over to it."""
+
+        async def follow(links: MachineLinks) -> None:
+            try:
+                await links.follow()
+            except ClusterError as error:
+                self._fail(error)
+
+        if self._links:
+            self._following.add(task := asyncio.create_task(follow(self._links)))
+            task.add_done_callback(self._following.discard)
+
+    def _dialled(self) -> Mapping[str, Node]:
+        return self._direct
+
+    async def _look(self, name: str) -> bool | None:
+        look = partial(super()._look, name)
+        return await (self._links.poll(name, look) if self._links else look())
+
+    async def _ready(self, node: Node) -> bool:
+        """While a fault is between the clients and the node, try its ports from its own machine."""
+        ask = partial(super()._ready, node)
+        if self._links is None or isinstance(self._of_node[node.name].ready, str):
+            return await ask()
+        if (ready := await self._links.poll(node.name, ask)) is not None:
+            return ready
+        address, ports = self._fleet.listen[node.name], [*self.layout.ports[node.name].values()]
+        return bool(await self._fleet.of[node.name].ask("accepts", address=address, ports=ports))
+
+    async def bypasses(self) -> list[str]:
+        return []
+
+    async def still_harmed(self) -> list[str]:
+        return [*await super().still_harmed(), *(await self._links.still_harmed() if self._links else ())]
+
+
+def _at(host: str, book: Mapping[str, Address]) -> dict[str, Address]:
+    return {port: Address(f"{host}:{address.port}") for port, address in book.items()}

@@ -1,0 +1,1 @@
+"""Calls a user's clients, on the event loop or in threads."""

@@ -1,0 +1,237 @@
+"""Calls a user's own code: methods that are `async` or not, and clients that may fail in any way."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import http.client
+import inspect
+import re
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
+from crosswind.clusters.user.clients.threads import IN_THREAD, Blocking, Overdue
+from crosswind.clusters.user.options import Options
+from crosswind.system.interface import Fail, Node
+
+# After these nobody knows whether the operation happened. HTTPException: a server that ends in mid-answer.
+UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
+# Enough for every client of a run and for those that still wait for an answer after their timeout.
+THREADS = 1000
+
+
+class SlowConnect(Fail):
+    """The client's constructor took too long, so the operation was never begun."""
+
+
+class Calls:
+    """Runs a user's functions: coroutines in the event loop, others in threads."""
+
+    def __init__(self) -> None:
+        self._threads = ThreadPoolExecutor(THREADS, "user-code")
+
+    async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        if inspect.iscoroutinefunction(function):
+            return await function(*arguments)
+        result = await asyncio.wrap_future(self.in_thread(function, *arguments))
+        return await result if inspect.iscoroutine(result) else result
+
+    def in_thread(self, function: Callable[..., Any], *arguments: Any) -> Future[Any]:
+        return self._threads.submit(contextvars.copy_context().run, _guarded, function, *arguments)
+
+    def close(self) -> None:
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+
+def _guarded(function: Callable[..., Any], *arguments: Any) -> Any:
+    try:
+        return function(*arguments)
+    except StopIteration as error:  # a future cannot carry it, and would never be done
+        raise RuntimeError("StopIteration").with_traceback(error.__traceback__) from None
+
+
+def is_async(client: type[Any]) -> bool:
+    """Return whether a client's class is written for the event loop, which its constructor may then need too."""
+    return any(
+        inspect.iscoroutinefunction(getattr(client, name, None))
+        for name in dir(client)
+        if name in vars(client) or not name.startswith("_")
+    )
+
+
+class UserClient:
+    """One logical client: the methods of a system's Client, with a timeout, as coroutines.
+
+    After each `Fail` it connects anew, so that clients find the leader of a system whose followers refuse
+    requests.
+    uncertain: exceptions after which nobody knows whether the operation happened
+    """
+
+    ask_twice = False
+    index: int | None = None  # no log index is known
+
+    def __init__(
+        self,
+        make: type[Any],
+        nodes: Mapping[str, Node],
+        calls: Calls,
+        *,
+        first: str,
+        turn: Callable[[str], str],
+        options: Options,
+        routes: ClientRoutes,
+    ) -> None:
+        """first: the node to begin with. turn(node): the node to go on with after that one raised Fail."""
+        self.uncertain = (*UNCERTAIN, *options.uncertain)
+        self._make: Callable[..., Any] = make
+        self._nodes, self._calls = nodes, calls
+        self._at, self._turn, self._options, self._routes = first, turn, options, routes
+        self._asked = first
+        self._client: Any = None
+        self._running: Future[Any] | None = None
+        self._is_async = is_async(make)
+        self._extra_s = self._deadline_s = 0.0
+
+    @property
+    def connected(self) -> bool:
+        return self._client is not None
+
+    def construct_with(self, make: Callable[..., Any]) -> None:
+        """Use a blocking stand-in instead of the system's Client."""
+        self._make, self._is_async = partial(make, self._nodes, self._routes), False
+
+    def extend_timeouts(self, extra_s: float) -> None:
+        self._extra_s = extra_s
+
+    @property
+    def node(self) -> str:
+        """The node that the client says it talks to, or the one that it was told to."""
+        said = getattr(self._client, "node", None)
+        return said.name if isinstance(said, Node) else self._asked
+
+    async def open(self, deadline_s: float) -> None:
+        """Does nothing: each operation connects if there is no connection."""
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        operation = vars(self)[name] = self.operation(name)
+        return operation
+
+    def operation(self, name: str) -> Callable[..., Any]:
+        """Return one of the client's operations as a coroutine function."""
+
+        async def operate(*arguments: Any) -> Any:
+            self._asked = self._at
+            given = GIVEN.set(self._at)
+            try:
+                return await self._operate(name, arguments)
+            except Overdue:
+                raise TimeoutError from None
+            finally:
+                GIVEN.reset(given)
+
+        return operate
+
+    async def _operate(self, name: str, arguments: tuple[Any, ...]) -> Any:
+        try:
+            client = await self._connected() if self._client is None else self._client
+            timeout_s = self._options.timeout_of(name) + self._extra_s
+            return await self._call_within(timeout_s, getattr(client, name), *arguments)
+        except ClusterError:  # never a refusal, whatever `failed` lists
+            raise
+        except Exception as error:
+            refusals: tuple[type[Exception], ...] = (Fail, *self._options.failed)
+            # If both lists have one of its classes, the most specific class decides.
+            listed = next(
+                (kind for kind in type(error).__mro__ if kind in (*refusals, *self.uncertain)), None
+            )
+            if listed is None:
+                error.add_note(
+                    "This ended the run, since it looks like a bug in the client. If it only means that an answer"
+                    f" was lost, add {type(error).__name__} to `uncertain`; if the operation certainly did not"
+                    " happen, add it to `failed` or raise crosswind.Fail."
+                )
+            if listed not in refusals:
+                raise
+            self._at = self._turn(self._at)
+            await self.close()
+            raise error if isinstance(error, Fail) else Fail(describe(error)) from None
+
+    async def _connected(self) -> Any:
+        """Construct the client, which has timeout_s of its own. Raises Fail, since nothing was asked yet."""
+        timeout_s, began_s = self._options.timeout_s, time.monotonic()
+        node, nodes = self._nodes[self._at], self._routes.nodes()
+        made: Future[Any] = Future()
+
+        def make() -> Any:
+            made.set_result(self._make(node, nodes))
+            return made.result()
+
+        try:
+            self._client = await self._call_within(timeout_s, make)
+        except Overdue:
+            if not self._is_async:  # its thread goes on
+                made.add_done_callback(lambda _: self._close_in_thread(lambda: made.result().close()))
+        except self.uncertain as error:
+            raise Fail(f"no connection to {self._at}: {describe(error)}") from None
+        else:
+            # No timeout can interrupt a constructor that blocks the event loop.
+            if not self._is_async or time.monotonic() - began_s <= timeout_s:
+                return self._client
+        raise SlowConnect(f"no connection to {self._at}: connecting took over timeout_s ({timeout_s:g} s)")
+
+    async def _call_within(self, timeout_s: float, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Call a function of the client. Raises Overdue after the timeout."""
+        if IN_THREAD.get():
+            self._deadline_s = time.monotonic() + timeout_s
+            return await self._call(function, *arguments)
+        try:
+            async with asyncio.timeout(timeout_s) as limit:
+                return await self._call(function, *arguments)
+        except TimeoutError:
+            if limit.expired():
+                raise Overdue from None
+            raise
+
+    async def _call(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        if self._is_async:
+            result = function(*arguments)
+            return await result if inspect.isawaitable(result) else result
+        if IN_THREAD.get():
+            call = Blocking(function, arguments, self._deadline_s)
+            try:
+                return await call
+            finally:
+                self._running = call.returned
+        self._running = self._calls.in_thread(function, *arguments)
+        return await asyncio.wrap_future(self._running)
+
+    async def close(self) -> None:
+        client, self._client = self._client, None
+        close = getattr(client, "close", None)
+        if close is None:
+            return
+        if self._is_async:
+            with contextlib.suppress(Exception):
+                await self._call(close)
+        elif self._running is None:
+            self._close_in_thread(close)
+        else:
+            # Not before its last operation has returned: the descriptor could be another connection's by
+            # then.
+            self._running.add_done_callback(lambda _: self._close_in_thread(close))
+
+    def _close_in_thread(self, close: Callable[[], Any]) -> None:
+        with contextlib.suppress(RuntimeError):  # the run has ended
+            self._calls.in_thread(close)
+
+
+def describe(error: BaseException) -> str:
+    """Return an error in one short line. It is cut between words, since half a password could not be hidden."""
+    text = " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")
+    return text if len(text) <= 200 else re.sub(r" \S{0,120}$", "", text[:201])[:200]

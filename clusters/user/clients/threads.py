@@ -1,0 +1,178 @@
+"""Runs the coroutines of blocking clients in threads, so that an operation never passes through the event loop.
+
+Each coroutine has a thread, and may await only `Blocking` calls. As on an event loop, one coroutine runs at a time
+between two awaits; only the calls overlap. When a call times out, its thread is left behind, and a new thread resumes
+the coroutine with Overdue. The old thread can therefore neither record a late answer nor begin another call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import math
+import threading
+import time
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.clients.affinity import Affinity
+
+WATCH_EVERY_S = 0.02
+# While so many threads are left behind, calls time out without being made.
+MOST_LEFT_BEHIND = 1000
+IN_THREAD = contextvars.ContextVar("in_thread", default=False)
+_NAME = "client"
+
+Work = Coroutine[Any, Any, None]
+
+
+class Overdue(BaseException):
+    """A call has passed its deadline. It is no Exception, so that a system's `failed` can never match it."""
+
+
+class Blocking:
+    """A call for the awaiting coroutine's thread.
+
+    deadline_s: on time.monotonic. returned: if the call was left behind, done once it has returned
+    """
+
+    __slots__ = ("arguments", "deadline_s", "function", "returned")
+
+    def __init__(
+        self, function: Callable[..., Any], arguments: tuple[Any, ...], deadline_s: float = math.inf
+    ) -> None:
+        self.function, self.arguments, self.deadline_s = function, arguments, deadline_s
+        self.returned: Future[None] | None = None
+
+    def __await__(self) -> Generator[Blocking, Any, Any]:
+        return (yield self)
+
+
+async def sleep(seconds: float) -> None:
+    """Sleep in a coroutine, whether a thread or the event loop runs it."""
+    await (Blocking(time.sleep, (seconds,)) if IN_THREAD.get() else asyncio.sleep(seconds))
+
+
+def sleep_until_done(future: asyncio.Future[Any]) -> Callable[[float], Blocking]:
+    """Return a sleep for coroutines in threads, which ends early once the future is done."""
+    done = threading.Event()
+    future.add_done_callback(lambda _: done.set())
+    return lambda seconds: Blocking(done.wait, (seconds,))
+
+
+async def run_in_threads(works: Iterable[Work]) -> None:
+    """Run the coroutines to their ends. The first error cancels the others, and is raised when they have ended."""
+    await _Threads().run(works)
+
+
+def _native_ids() -> Iterator[int]:
+    for thread in threading.enumerate():
+        if thread.name == _NAME and thread.native_id:
+            yield thread.native_id
+
+
+class _Threads:
+    def __init__(self) -> None:
+        self._turn = threading.Lock()
+        self._unfinished: dict[Work, contextvars.Context] = {}
+        # The thread that removes a call from here resumes its coroutine.
+        self._in_flight: dict[Blocking, Work] = {}
+        self._left_behind: set[Blocking] = set()
+        self._errors: list[BaseException] = []
+
+    async def run(self, works: Iterable[Work]) -> None:
+        for work in works:
+            context = self._unfinished[work] = contextvars.copy_context()
+            context.run(IN_THREAD.set, True)
+        # Starting a thread waits for the GIL behind all clients. On the event loop, that would delay faults.
+        thread = ThreadPoolExecutor(1, "client-watchdog")
+        watchdog = asyncio.wrap_future(thread.submit(self._watch))
+        thread.shutdown(wait=False)
+        while not watchdog.done():
+            try:
+                await asyncio.shield(watchdog)
+            except asyncio.CancelledError as error:
+                self._errors.append(error)
+        if self._errors:
+            raise self._errors[0]
+
+    def _watch(self) -> None:
+        with self._turn:
+            unstarted = [work for work in list(self._unfinished) if not self._start(work, None)]
+        for work in unstarted:
+            self._drive(work, asyncio.CancelledError())
+        affinity = Affinity()
+        while self._unfinished:
+            time.sleep(WATCH_EVERY_S)
+            now_s = time.monotonic()
+            for call in self._in_flight.copy():
+                if self._errors or call.deadline_s <= now_s:
+                    self._interrupt(call)
+            affinity.adjust(_native_ids())
+        affinity.release()
+
+    def _interrupt(self, call: Blocking) -> None:
+        returned = call.returned = Future()
+        work = self._in_flight.pop(call, None)
+        if work is None:  # it has just returned
+            returned.set_result(None)
+            return
+        self._left_behind.add(call)
+        returned.add_done_callback(lambda _: self._left_behind.discard(call))
+        if self._errors or not self._start(work, Overdue()):
+            self._drive(work, asyncio.CancelledError())
+
+    def _start(self, work: Work, error: BaseException | None) -> bool:
+        try:
+            threading.Thread(target=self._drive, args=(work, error), name=_NAME, daemon=True).start()
+        except RuntimeError as refusal:
+            self._errors.append(ClusterError(f"no thread for a client ({refusal}); lower --concurrency"))
+            return False
+        return True
+
+    def _drive(self, work: Work, error: BaseException | None) -> None:
+        """Resume the coroutine and make its calls, until it ends or this thread is left behind."""
+        context, result = self._unfinished[work], None
+        while call := self._resume(work, context, result, error):
+            if self._errors:
+                error = asyncio.CancelledError()
+                continue
+            if len(self._left_behind) >= MOST_LEFT_BEHIND and call.deadline_s < math.inf:
+                time.sleep(max(0.0, call.deadline_s - time.monotonic()))
+                error = Overdue()
+                continue
+            self._in_flight[call] = work
+            try:
+                result, error = context.copy().run(call.function, *call.arguments), None
+            except BaseException as raised:
+                error = raised
+            if self._in_flight.pop(call, None) is None:
+                assert call.returned is not None
+                call.returned.set_result(None)
+                return
+
+    def _resume(
+        self, work: Work, context: contextvars.Context, result: Any, error: BaseException | None
+    ) -> Blocking | None:
+        """Run the coroutine up to its next call; return None at its end."""
+        # A thread that blocks on a lock gets it while it lacks the GIL. Then the next one must block too, and the
+        # queue never empties (a lock convoy). So poll.
+        pause_s = 0.0001
+        while not self._turn.acquire(False):
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, WATCH_EVERY_S)
+        try:
+            call = context.run(work.send, result) if error is None else context.run(work.throw, error)
+            if type(call) is Blocking:
+                return call
+            self._errors.append(TypeError("a workload with `threaded = True` may await only its client"))
+        except StopIteration:
+            pass
+        except BaseException as raised:
+            self._errors.append(raised)
+        finally:
+            self._turn.release()
+        del self._unfinished[work]
+        return None

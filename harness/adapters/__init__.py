@@ -1,0 +1,1 @@
+"""Fits each kind of system to the phases of a run: a user's class, and the orchestrator."""

@@ -1,0 +1,45 @@
+"""The ways to run a system, and the faults that each supports."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.clusters.user.backends.hosts import HostsCluster
+from crosswind.clusters.user.backends.running import FAULTS
+from crosswind.harness.adapters import orchestrator
+from crosswind.harness.adapters.system import CLUSTERS as OF_USERS
+from crosswind.harness.adapters.system import supported
+
+# {how a user's class says where its nodes come from, or --cluster of the orchestrator: the kind of cluster}
+WAYS: dict[str, type[Any]] = {"hosts": HostsCluster, **OF_USERS, **CLUSTERS}
+
+
+class Least:
+    """A user's class without any method that only some faults need."""
+
+    faults = dict.fromkeys(FAULTS)  # the commands for a system that runs already
+
+
+class Led(Least):
+    def leads(self, node: object) -> bool:
+        raise NotImplementedError
+
+
+class _HasAll(type):
+    def __getattr__(cls, name: str) -> object:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        return object()
+
+
+class Most(Led, metaclass=_HasAll):
+    """A user's class with every method that there may be."""
+
+    versions, upgrade_requires = ("1", "2"), None
+
+
+def faults(way: str, system: type[Any] = Most) -> list[str]:
+    """Return the nemeses that do something. system: what a user's class has"""
+    names = orchestrator.supported(way) if way in CLUSTERS else supported(WAYS[way], system)
+    return [name for name in names if name != "none"]

@@ -1,0 +1,286 @@
+"""The orchestrator as a system under test (harness/trial.py): on local processes, in containers, or simulated."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any, Protocol
+
+from crosswind._polling import until
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.orchestrator import object_store, sites
+from crosswind.clusters.orchestrator.registry import CLUSTERS
+from crosswind.harness import simulation
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clock import Clock, now_s
+from crosswind.harness.defaults import DEFAULT_NEMESES, DEFAULT_WORKLOADS
+from crosswind.harness.errors import PlanError, known
+from crosswind.harness.injection.injector import DONE_WITHIN_S
+from crosswind.harness.planning.plan import SIMULATOR, Plan
+from crosswind.harness.protocols import Client, Clients, Cluster, Slot
+from crosswind.harness.trial import RECOVERY_DEADLINE_S, System, Trial
+from crosswind.harness.watch import Watch
+from crosswind.nemesis import NEMESES
+from crosswind.nemesis.nemesis import Facts, Nemesis, Step
+from crosswind.nemesis.schedule import lacking, offers
+from crosswind.system.loading import is_own
+from crosswind.system.orchestrator.client import Service
+from crosswind.system.orchestrator.mutants import MUTANTS, MutantError, resolve
+from crosswind.system.orchestrator.operations import Carrier, Operations
+from crosswind.workloads import WORKLOADS
+from crosswind.workloads.workload import Workload
+
+# What `pytest -m nemesis` runs besides every default workload under every default nemesis.
+DEFAULT_EXTRAS = (("append", ("workers",)),)
+LEADER_DEADLINE_S = 15.0
+WORKERS_DEADLINE_S = 20.0
+FINAL_READS_DEADLINE_S = 20.0
+SETTLE_DEADLINE_S = 10.0
+_POLL_S = 0.05
+LAST_COMMANDS = 3
+# A follower is given 500 ms to apply a command: one that is younger when the run ends cannot be judged.
+APPLIED_WITHIN_S = 0.6
+
+
+class Clouds(Cluster, Protocol):
+    """A cluster of the orchestrator."""
+
+    @property
+    def client_sites(self) -> tuple[str, ...]: ...
+    def addresses(self, site: str) -> Mapping[str, str]: ...
+    def worker_addresses(self, site: str) -> Mapping[str, str]: ...
+    def client(
+        self, site: str, *, client_id: str, pinned: str | None, retry: bool, service: Service
+    ) -> Carrier: ...
+
+
+class Orchestrator(System[Clouds]):
+    pace = 1.0
+    least_time_s = 0.0
+    step_s = DONE_WITHIN_S
+
+    def __init__(self, word: str) -> None: ...
+
+    def where(self, plan: Plan) -> str:
+        return plan.cluster
+
+    def supports(self, plan: Plan) -> str:
+        return f"cluster {plan.cluster} supports {', '.join(supported(plan.cluster))}"
+
+    def usual_runs(
+        self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
+    ) -> list[tuple[str, tuple[str, ...]]]:
+        usual = [(name,) for name in DEFAULT_NEMESES if NEMESES[name].min_nodes <= nodes]
+        chosen = list(itertools.product(workloads or DEFAULT_WORKLOADS, nemeses or usual))
+        return chosen if workloads or nemeses else [*chosen, *DEFAULT_EXTRAS]
+
+    def roles(self, plan: Plan) -> Mapping[str, str]:
+        known("cluster", plan.cluster, CLUSTERS)
+        counts = CLUSTERS[plan.cluster].node_counts
+        if plan.nodes not in counts:
+            raise PlanError(
+                f"--nodes={plan.nodes} --cluster={plan.cluster}: its control plane has "
+                f"{' or '.join(map(str, counts))} nodes"
+            )
+        return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
+
+    def check(self, plan: Plan) -> None:
+        if plan.client_processes:
+            raise PlanError(
+                f"--client-processes={plan.client_processes}: only a --system with a Client has this option"
+            )
+        for word in filter(is_own, (plan.workload, *plan.nemeses)):
+            raise PlanError(
+                f"{word}: your own workloads and faults need your own system; add --system=FILE.py"
+            )
+        if plan.mutant is not None:
+            _check_mutant(plan.mutant, plan.cluster)
+        if plan.attach:
+            _check_attach(plan)
+        _check_workload(plan.workload, plan.cluster)
+        for name, nemesis in plan.faults().items():
+            if plan.nodes < nemesis.min_nodes:
+                raise PlanError(
+                    f"--nemesis={name} --nodes={plan.nodes}: {name} needs at least {nemesis.min_nodes} nodes"
+                )
+            _check_cluster(name, plan.cluster)
+        plan.check_faults(getattr(CLUSTERS[plan.cluster], "check_disks", lambda: None))
+
+    def check_machine(self, plan: Plan) -> None:
+        try:
+            CLUSTERS[plan.cluster].check()
+        except ClusterError as error:
+            others = "" if plan.cluster == "local" else "; --cluster=local needs no Docker"
+            raise PlanError(f"--cluster={plan.cluster}: {error}{others}") from None
+        if plan.needs_store and plan.cluster == "local":
+            try:
+                object_store.program()
+            except ClusterError as error:
+                raise PlanError(str(error)) from None
+
+    def workload(self, word: str, keys: int | None) -> Workload:
+        return WORKLOADS[word](keys)
+
+    def nemesis(self, name: str) -> Nemesis:
+        return NEMESES[name]
+
+    def adapt(self, step: Step, cluster: Clouds) -> Step:
+        return step
+
+    def clock(self, plan: Plan) -> Clock:
+        return CLUSTERS[plan.cluster].clock()
+
+    def cluster(self, plan: Plan, scratch: Path) -> Clouds:
+        more: Facts = {"attach": True} if plan.attach else {"disks": True} if plan.needs_disks else {}
+        return CLUSTERS[plan.cluster](
+            plan.seed, nodes=plan.nodes, data_dir=scratch, mutant=plan.mutant, store=plan.needs_store, **more
+        )
+
+    def facts(self, cluster: Clouds) -> Facts:
+        return {}
+
+    def clients(self, cluster: Clouds) -> _Clients:
+        return _Clients(cluster)
+
+    def phases_of(self, cluster: Clouds, load: Load, watch: Watch) -> _Phases:
+        return _Phases(cluster, load, watch)
+
+    def execute(self, trial: Trial, logs: Path, tuning: Any) -> None:
+        if trial.clock.virtual:
+            return simulation.simulate(trial, logs, tuning)
+        return trial.run_on_this_host(logs)
+
+    def mistake(self, crash: BaseException) -> None:
+        return None
+
+
+def supported(cluster: str) -> list[str]:
+    """Return the nemeses that one of the orchestrator's clusters supports."""
+    return [name for name, nemesis in NEMESES.items() if not lacking(nemesis, CLUSTERS[cluster].capabilities)]
+
+
+class _Clients(Clients):
+    has_sessions = True
+
+    def __init__(self, cluster: Clouds) -> None:
+        self._cluster = cluster
+
+    def sites(self, role: str) -> dict[str, str | None]:
+        nodes = self._cluster.worker_addresses if role else self._cluster.addresses
+        return {
+            site: next((node for node in nodes(site) if sites.cloud(node) == sites.cloud(site)), None)
+            for site in self._cluster.client_sites
+        }
+
+    def make(self, slot: Slot, process: int) -> Client:
+        service: Service = "workers" if slot.role else "control-plane"
+        return Operations(
+            self._cluster.client(
+                slot.site, client_id=f"p{process}", pinned=slot.pinned, retry=slot.retry, service=service
+            )
+        )
+
+
+class _Phases:
+    """Needs no roll call: the nodes' event logs show whether each has caught up.
+
+    A wait that runs out raises nothing: the checkers judge what did not come.
+    """
+
+    def __init__(self, cluster: Clouds, load: Load, watch: Watch) -> None:
+        self._cluster, self._load, self._watch = cluster, load, watch
+
+    async def begin(self) -> None:
+        await until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S, _POLL_S)
+        await until(lambda: self._workers_online(0), WORKERS_DEADLINE_S, _POLL_S)
+
+    async def after_step(self) -> None: ...
+
+    async def after_heal(self, began_ns: int, *, recovered: bool) -> Facts:
+        if not recovered:
+            return {}
+        online = await until(lambda: self._workers_online(began_ns), WORKERS_DEADLINE_S, _POLL_S)
+        return {"workers_online": online}
+
+    async def catch_up(self) -> Facts:
+        for _ in range(LAST_COMMANDS):
+            # Twice, so that every run shows whether what is sent again takes effect again.
+            await self._load.command(RECOVERY_DEADLINE_S, ask_twice=True)
+        return {}
+
+    async def end(self, *, recovered: bool) -> Facts:
+        """Read everything once more, and leave time to see every follower apply the last commands."""
+        if not recovered:
+            return {}
+        applied_s = now_s() + APPLIED_WITHIN_S
+        wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
+        settled = await until(self._settled, SETTLE_DEADLINE_S, _POLL_S)
+        await asyncio.sleep(max(0.0, applied_s - now_s()))
+        await self._watch.ask_for_workers()
+        return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
+
+    def _workers_online(self, since_ns: int) -> bool:
+        """Return whether the leader has called all workers online since this time."""
+        states, workers = self._watch.worker_states, self._cluster.workers
+        if not states or states[-1]["time_ns"] < since_ns:
+            return not workers
+        return all(states[-1]["workers"].get(worker) == "online" for worker in workers)
+
+    def _settled(self) -> bool:
+        """Return whether every node answers, and has applied what any of them has committed."""
+        said = self._watch.status.values()
+        if len(said) < len(self._cluster.nodes):
+            return False
+        return min(int(one["applied_index"]) for one in said) >= max(int(one["commit_index"]) for one in said)
+
+
+def _check_attach(plan: Plan) -> None:
+    if plan.cluster != "docker":
+        raise PlanError(f"--attach --cluster={plan.cluster}: only the docker cluster can be attached to")
+    if plan.mutant is not None:
+        raise PlanError(f"--attach --mutant={plan.mutant}: a cluster that is up has no bug planted")
+    if plan.needs_disks:
+        raise PlanError(
+            f"--attach --nemesis={','.join(plan.nemeses)}: a cluster that is up has ordinary disks"
+        )
+
+
+def _check_workload(workload: str, cluster: str) -> None:
+    if missing := sorted(WORKLOADS[workload].methods - set(dir(Operations))):
+        able = [name for name, other in WORKLOADS.items() if other.methods <= set(dir(Operations))]
+        raise PlanError(
+            f"--workload={workload}: the orchestrator has no {', '.join(missing)}; it supports: {', '.join(able)}"
+        )
+    if missing := sorted(WORKLOADS[workload].needs - CLUSTERS[cluster].capabilities):
+        raise PlanError(
+            f"--workload={workload} --cluster={cluster}: {workload} needs a cluster that {offers(missing)};"
+            f" {cluster} does not"
+        )
+
+
+def _check_mutant(mutant: str, cluster: str) -> None:
+    try:
+        planted = resolve(mutant)
+    except MutantError as error:
+        raise PlanError(f"--mutant={mutant}: {error}") from None
+    if planted is None:
+        known("mutant", mutant, MUTANTS)
+    elif planted.only_simulated and cluster != SIMULATOR:
+        raise PlanError(
+            f"--mutant={mutant} --cluster={cluster}: only simulated nodes can have this bug; add --cluster=simulator"
+        )
+
+
+def _check_cluster(nemesis: str, cluster: str) -> None:
+    able = CLUSTERS[cluster].capabilities
+    if missing := lacking(NEMESES[nemesis], able):
+        others = [name for name in CLUSTERS if nemesis in supported(name)]
+        remedy = (
+            f"clusters that support it: {', '.join(others)}" if others else "it works only with --system=…"
+        )
+        raise PlanError(
+            f"--nemesis={nemesis} --cluster={cluster}: {nemesis} needs a cluster that {offers(missing)};"
+            f" {cluster} {offers(sorted(able))}; {remedy}"
+        )

@@ -1,0 +1,87 @@
+"""Carries out final reads that go on until they are done, such as polling a log to its end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from crosswind.checkers.history import Op
+from crosswind.clusters.user.clients.threads import sleep
+from crosswind.workloads.workload import Drain, Operation, Reads, Stalled
+
+# After an answer without news, and after a failure.
+EMPTY_PAUSE_S, FAILED_PAUSE_S = 0.02, 0.25
+
+
+class Asking(Protocol):
+    """A client for one operation after another. invocation: the index of its last one"""
+
+    invocation: int
+
+    async def ask_drawn(self, draw: Callable[[Any], Operation]) -> Op: ...
+
+
+@dataclass
+class Drained:
+    """How a drain ended. ops: its invocations that succeeded. unfinished: why it did not finish; "" if it did"""
+
+    ops: list[int] = field(default_factory=list)
+    unfinished: str = ""
+    refused: bool = False
+
+
+async def run_drain(
+    drain: Drain,
+    caller: Asking,
+    *,
+    declines: Collection[str],
+    within_s: float,
+    now_s: Callable[[], float],
+    is_refusal: Callable[[Op], bool] = lambda answer: False,
+) -> Drained:
+    """Run a drain to its end. After a failure it begins anew, since its client is new then.
+
+    declines: errors that are ordinary answers. is_refusal: tells the answer of a follower, which need not serve
+    """
+    drained, deadline_s, last = Drained(), now_s() + within_s, ""
+    reads: Reads | None = None
+    answer: Op | None = None
+
+    def following(client: Any) -> Operation:
+        nonlocal reads
+        try:
+            if reads is None or answer is None:
+                reads = drain(client)
+                return next(reads)
+            return reads.send(answer.value if answer.type == "ok" else None)
+        except StopIteration:
+            raise _Done from None
+
+    while now_s() < deadline_s:
+        before = answer
+        try:
+            answer = await caller.ask_drawn(following)
+        except _Done:
+            return drained
+        except Stalled as stalled:
+            drained.unfinished = f"{stalled}{last}"
+            return drained
+        if answer.type == "ok":
+            drained.ops.append(caller.invocation)
+            if before is not None and (before.f, before.value) == (answer.f, answer.value):
+                await sleep(EMPTY_PAUSE_S)
+        elif answer.error in declines:
+            await sleep(EMPTY_PAUSE_S)
+        elif is_refusal(answer):
+            drained.refused = True
+            return drained
+        else:
+            reads, last = None, f"; the last error: {answer.f}: {answer.error}"
+            await sleep(FAILED_PAUSE_S)
+    drained.unfinished = f"it took over {within_s:.0f} s; raise catch_up_s if it needs longer{last}"
+    return drained
+
+
+class _Done(Exception):
+    """The drain has no further operation."""

@@ -1,0 +1,90 @@
+"""Runs the clients' steps before and after the load, for each workload of a user's system."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Iterable
+from typing import Any
+
+from crosswind.clusters.user.base import Described
+from crosswind.harness.clients.fill import fill
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.overlap import expect_apart
+from crosswind.harness.clients.rereads import Rereads
+from crosswind.harness.clients.roll_call import RollCall
+from crosswind.harness.errors import RehearsalError
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.watch import Watch
+from crosswind.nemesis.nemesis import Facts
+from crosswind.workloads.keyed import Keyed
+
+
+class AroundLoad:
+    """The rehearsal, the roll calls and the final reads of one run. load: the first of the run's"""
+
+    def __init__(self, cluster: Described, load: Load, watch: Watch) -> None:
+        self._cluster, self._watch = cluster, watch
+        self._plan: Plan = load.plan
+        self._facts = load.facts
+        served, catch_up_s = cluster.layout.served, cluster.options.catch_up_s
+        self._calls = {
+            it: RollCall(it, cluster.nodes, served, catch_up_s, cluster.unready) for it in load.loads
+        }
+        self._of_each: dict[Load, Facts] = {it: {} for it in load.loads}
+        self._is_shared = len(load.loads) > 1
+        for it in (it for it in load.loads if it.workload.local):
+            self._of_each[it]["local"] = list(it.workload.local)
+            self._facts.setdefault("local", []).extend(it.prefix + f for f in it.workload.local)
+        if self._is_shared:
+            self._facts["workloads"] = {it.workload.name: facts for it, facts in self._of_each.items()}
+
+    async def begin(self, deadline_s: float) -> None:
+        """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
+        for load in self._calls:
+            await self._rehearse(load, deadline_s)
+        if self._is_shared:
+            await expect_apart(self._calls, deadline_s)
+        await _all(call.before() for call in self._calls.values())
+        await _all(self._prepare_keys(load, call) for load, call in self._calls.items())
+
+    async def _rehearse(self, load: Load, deadline_s: float) -> None:
+        if not self._is_shared:
+            await load.rehearse(deadline_s)
+            return
+        name = self._facts["rehearsing"] = load.workload.name
+        try:
+            await load.rehearse(deadline_s)
+        except RehearsalError as error:
+            raise RehearsalError(f"{name}: {error}") from None
+        del self._facts["rehearsing"]
+
+    async def _prepare_keys(self, load: Load, call: RollCall) -> None:
+        if isinstance(workload := load.workload, Keyed):
+            facts = self._of_each[load] if self._is_shared else self._facts
+            facts |= await fill(load, workload, call.caller, self._plan.time_limit_s)
+            load.besides.append(Rereads(load, workload, call, self._cluster).run)
+
+    async def catch_up(self) -> None:
+        """Give each node its time to serve each workload again."""
+        await _all(call.after() for load, call in self._calls.items() if load.recovered)
+
+    async def end(self) -> Facts:
+        """Keep the quiet time, and make the final reads."""
+        if quiet_s := self._plan.quiet_s:
+            async with self._watch.paused():
+                await asyncio.sleep(quiet_s)
+        await _all(map(self._read, self._calls))
+        return {} if self._is_shared else next(iter(self._of_each.values()))
+
+    async def _read(self, load: Load) -> None:
+        call, facts = self._calls[load], self._of_each[load]
+        if load.recovered:
+            facts |= {"final_reads": await call.final_reads(), "roll_call": call.facts}
+        else:
+            facts["recovered"] = False
+
+
+async def _all(works: Iterable[Coroutine[Any, Any, None]]) -> None:
+    async with asyncio.TaskGroup() as group:
+        for work in works:
+            group.create_task(work)

@@ -1,0 +1,120 @@
+"""Writes the history: the only place that makes operations and reads the clock for them."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from bisect import bisect_left
+from collections import Counter, deque
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from crosswind.checkers.history import NEMESIS, Op, OpType
+from crosswind.harness.clients.history_file import Entry, HistoryFile
+from crosswind.reports.measure import outcome_of
+from crosswind.reports.stored.record import RecordError
+
+RECENT = 10_000  # invocations whose times are kept, for the current rate
+
+
+@dataclass
+class Recorder:
+    """Operations in the order in which they were recorded, by any number of threads.
+
+    now_ns: the run's clock
+    ops:    the operations, unless they are written to a file. length: how many were recorded
+    acting: how many faults are being injected or healed right now
+    faults: how many are active. fault_steps: how many operations the nemesis has recorded
+    counts, outcomes: the client completions by type, and by outcome as reports count them
+    """
+
+    now_ns: Callable[[], int] = time.monotonic_ns
+    ops: list[Op] = field(default_factory=list)
+    counts: Counter[str] = field(default_factory=Counter)
+    outcomes: Counter[str] = field(default_factory=Counter)
+
+    def __post_init__(self) -> None:
+        self.length = len(self.ops)
+        self.acting = self.faults = self.fault_steps = 0
+        self._file: HistoryFile | None = None
+        self._lock = threading.Lock()
+        self._invoked_ns: deque[int] = deque(maxlen=RECENT)
+
+    def write_to(self, path: Path) -> None:
+        """Write each operation to this file as it is recorded, and keep none. Recording may then raise RecordError."""
+        self._file = HistoryFile(path)
+
+    def flush(self) -> None:
+        with self._lock:
+            if self._file is not None:
+                self._file.flush()
+
+    def close(self) -> None:
+        with self._lock:
+            if self._file is not None:
+                self._file.close()
+
+    def rate(self) -> int:
+        """Return how many operations a second the clients have lately invoked."""
+        with self._lock:
+            times_ns, now_ns = list(self._invoked_ns), self.now_ns()
+        recent = len(times_ns) - bisect_left(times_ns, now_ns - 1_000_000_000)
+        return recent if recent < RECENT else round(recent * 1e9 / max(1, now_ns - times_ns[0]))
+
+    def invoke(self, process: int, f: str, value: Any, node: str | None) -> Op:
+        return self.record(process, "invoke", f, value, node).op()
+
+    def complete(
+        self,
+        process: int,
+        kind: OpType,
+        f: str,
+        value: Any,
+        node: str | None,
+        *,
+        error: str | None = None,
+        witness: int | None = None,
+    ) -> Op:
+        return self.record(process, kind, f, value, node, error, witness).op()
+
+    def nemesis(self, kind: OpType, name: str, value: dict[str, Any], error: str | None = None) -> None:
+        """Record a step of a fault. Faults must be healed on a full disk too, so only clients get that error."""
+        self.acting += 1 if kind == "invoke" else -1
+        self.faults += {("invoke", "inject"): 1, ("info", "heal"): -1}.get((kind, value.get("action", "")), 0)
+        self.fault_steps += 1
+        with contextlib.suppress(RecordError):
+            self.record(NEMESIS, kind, name, value, error=error)
+
+    def record(
+        self,
+        process: Any,
+        kind: OpType,
+        f: str,
+        value: Any,
+        node: str | None = None,
+        error: str | None = None,
+        witness: int | None = None,
+        *,
+        flush: bool = True,
+    ) -> Entry:
+        """Record any operation. flush: False lets it share one system call with the next, or wait for `flush`"""
+        with self._lock:
+            op = Entry(self.length, self.now_ns(), process, kind, f, value, node, error, witness)
+            if self._file is None:
+                self.ops.append(op.op())
+            else:
+                self._file.append(op)
+                if flush:
+                    self._file.flush()
+            self.length += 1
+            if process == NEMESIS:
+                return op
+            if kind == "invoke":
+                self._invoked_ns.append(op.time_ns)
+            else:
+                self.counts[kind] += 1
+                self.outcomes[outcome_of(kind, error)] += 1
+        return op

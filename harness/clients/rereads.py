@@ -1,0 +1,63 @@
+"""Reads some old keys again whenever a node has started anew.
+
+The load never returns to a retired key. Without these reads, what a crash has lost would show only in the final reads,
+many faults later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from random import Random
+
+from crosswind.clusters.user.base import Described
+from crosswind.clusters.user.clients.threads import sleep
+from crosswind.harness.clients.load import Load
+from crosswind.harness.clients.roll_call import RollCall
+from crosswind.workloads.keyed import Keyed
+
+# The oldest keys are read after every crash, which tells the crash that lost them from those before it.
+OLDEST, NEWEST, DRAWN = 4, 12, 4
+POLL_S = 0.1
+# A node that has started gets so many attempts to serve.
+TRIES = 30
+
+
+class Rereads:
+    """The reads of one workload. They are the roll call's, so they do not count towards its coverage."""
+
+    def __init__(self, load: Load, workload: Keyed, roll_call: RollCall, cluster: Described) -> None:
+        self._load, self._workload, self._roll_call, self._cluster = load, workload, roll_call, cluster
+        self._rng = Random(f"{load.plan.seed}/rereads/{workload.name}")
+
+    async def run(self, stop: asyncio.Event) -> None:
+        """Read after each start of a node, until the load is stopped."""
+        starts, written = dict(self._cluster.starts), self._workload.keys.written
+        before = len(written)  # keys that were written before the fault
+        while not stop.is_set():
+            now = dict(self._cluster.starts)
+            if started := [node for node in now if now[node] != starts.get(node)]:
+                starts, keys = now, self._sample(before)
+                await self._read(None, keys, stop)
+                for node in filter(self._roll_call.serves_reads, started):
+                    await self._read(node, keys, stop)
+            elif self._load.is_calm:
+                before = len(written)
+            await sleep(POLL_S)
+
+    def _sample(self, count: int) -> list[str]:
+        """Return some of the first keys that were written, those that a crash is most likely to lose first."""
+        places = range(count)
+        chosen = [*places[: -NEWEST - 1 : -1], *places[:OLDEST], *self._rng.sample(places, min(DRAWN, count))]
+        return [self._workload.keys.written[at] for at in dict.fromkeys(chosen)]
+
+    async def _read(self, node: str | None, keys: Sequence[str], stop: asyncio.Event) -> None:
+        """Read at one node, or at any. Only a client that may turn to any node never gives up."""
+        done = failed = 0
+        async with self._roll_call.caller(node) as caller:
+            while done < len(keys) and not stop.is_set() and (node is None or failed < TRIES):
+                if (await caller.ask(*self._workload.read_of(keys[done]))).type == "ok":
+                    done += 1
+                else:
+                    failed += 1
+                    await sleep(POLL_S)

@@ -1,0 +1,120 @@
+"""Calls a function in a new process on the clients' host (netns/hosts/client_host.py), and returns its result."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pickle
+import signal
+import subprocess
+import sys
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from importlib.machinery import ModuleSpec
+from importlib.util import spec_from_file_location
+from tempfile import TemporaryFile
+from typing import IO, Any, TypeVar, cast
+
+import cloudpickle
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.clusters.netns.hosts.client_host import command
+from crosswind.harness.defaults import FLAGS, SESSION
+
+T = TypeVar("T")
+SAVED_WITHIN_S = 60.0
+
+
+def call(function: Callable[[], T]) -> T:
+    """Return what a copy of the function returns among the hosts, or raise what it raises."""
+    __tracebackhide__ = True
+    files = {name: file for name, module in [*sys.modules.items()] if (file := _file_of(module))}
+    with TemporaryFile() as request, TemporaryFile() as answer:
+        pickle.dump((sys.path, sys.argv, sys.orig_argv, files, FLAGS, SESSION), request)
+        cloudpickle.dump(function, request)
+        request.seek(0)
+        passed = [request.fileno(), answer.fileno()]
+        code = execute([sys.executable, "-P", "-m", __name__, *map(str, passed)], os.environ, pass_fds=passed)
+        if code != 0:
+            raise ClusterError(f"the process among the hosts ended with code {code}")
+        answer.seek(0)
+        result, error = pickle.load(answer)
+    if error is not None:
+        raise error
+    return cast("T", result)
+
+
+def execute(program: Sequence[str], env: Mapping[str, str], **how: Any) -> int:
+    """Run a program among new hosts, and return its exit code. After Ctrl-C it has time to save its run."""
+    with subprocess.Popen(
+        command(program), env=python_env(env), stdin=subprocess.DEVNULL, start_new_session=True, **how
+    ) as process:
+        try:
+            return process.wait()
+        except BaseException:
+            process.send_signal(signal.SIGINT)
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(SAVED_WITHIN_S)
+            raise
+        finally:
+            process.kill()
+
+
+def uncopyable(thing: object) -> str:
+    """Return why something cannot be copied into another process; "" if it can."""
+    try:
+        cloudpickle.dumps(thing)
+    except Exception as error:
+        return str(error)
+    return ""
+
+
+def _file_of(module: object) -> str | None:
+    file = getattr(module, "__dict__", {}).get("__file__")
+    return file if isinstance(file, str) else None
+
+
+class _ByFile:
+    """Finds the modules that the calling process has loaded by their paths."""
+
+    def __init__(self, files: Mapping[str, str]) -> None:
+        self._files = files
+
+    def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
+        return spec_from_file_location(name, self._files[name]) if name in self._files else None
+
+
+def _portable(error: BaseException) -> BaseException:
+    """Return an error that survives pickling, with its traceback as a note."""
+    frame = error.__traceback__
+    while frame is not None and "__tracebackhide__" in frame.tb_frame.f_locals:
+        frame = frame.tb_next
+    try:
+        copy: BaseException = pickle.loads(cloudpickle.dumps(error))
+    except Exception:
+        copy = RuntimeError(f"{type(error).__name__}: {error}")
+    if frame is not None:
+        copy.add_note("".join(traceback.format_tb(frame)).rstrip())
+    return copy
+
+
+def _main(request: IO[bytes], answer: IO[bytes]) -> None:
+    __tracebackhide__ = True
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    sys.path[:], sys.argv, sys.orig_argv, files, flags, session = pickle.load(request)
+    sys.meta_path.append(_ByFile(files))
+    FLAGS.update(flags)
+    SESSION.update(session)
+    try:
+        outcome = cloudpickle.dumps((pickle.load(request)(), None))
+    except BaseException as error:
+        outcome = cloudpickle.dumps((None, _portable(error)))
+    answer.write(outcome)
+    for stream in (answer, sys.stdout, sys.stderr):
+        stream.flush()
+    os._exit(0)  # a client's thread may wait for ever for a host that is gone
+
+
+if __name__ == "__main__":
+    _main(os.fdopen(int(sys.argv[1]), "rb"), os.fdopen(int(sys.argv[2]), "wb"))

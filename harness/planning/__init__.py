@@ -1,0 +1,1 @@
+"""Makes and checks the plan of a run."""

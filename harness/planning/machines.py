@@ -1,0 +1,85 @@
+"""Plans that run on other machines (`--ssh`): refuses what these cannot do, and shares them among clusters."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.clock import HostClock
+from crosswind.clusters.ssh.fleet import ABILITIES, Fleet, refusal
+from crosswind.clusters.ssh.machine import Machine, machines
+from crosswind.clusters.user.backends.machines import abilities, not_installed, required
+from crosswind.harness.errors import PlanError
+from crosswind.system.description import Description
+
+
+@dataclass(frozen=True, slots=True)
+class _Survey:
+    """A machine's answers. lacks: {ability: why}. found: those that it has of the names that it was asked"""
+
+    lacks: Mapping[str, str]
+    asked: Collection[str]
+    found: Collection[str]
+
+
+_SURVEYS: dict[Machine, _Survey] = {}
+
+
+def named(ssh: str) -> list[Machine]:
+    """Read the value of --ssh. Raises PlanError."""
+    try:
+        return machines(ssh)
+    except ClusterError as error:
+        raise PlanError(f"--ssh={ssh}: {error}") from None
+
+
+def check_plan(ssh: str, system: Description, nodes: int) -> None:
+    """Raise PlanError for a system that cannot run on so many machines."""
+    if not system.is_local:
+        raise PlanError(f"--ssh={ssh}: only a system with `start` or `roles` can run on machines")
+    for role in system.external:
+        raise PlanError(
+            f"--ssh={ssh}: role {role} is External, and faults would not reach it; start it as a role"
+        )
+    if (count := len(named(ssh))) < nodes:
+        fewer = f", or give --nodes={count}" * (not system.parts and system.nodes is None)
+        raise PlanError(f"--ssh={ssh}: {nodes} nodes need {nodes} machines; name {nodes - count} more{fewer}")
+
+
+def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: Collection[str]) -> None:
+    """Raise PlanError if the machines of nodes with these roles lack something. Each machine is visited once."""
+    used = dict(zip(named(ssh), roles, strict=False))
+    names = {name for role in roles for name in required(system, role)}
+    if new := [it for it in used if it not in _SURVEYS or not names.issubset(_SURVEYS[it].asked)]:
+        try:
+            HostClock().run(_survey(new, names))
+        except ClusterError as error:
+            raise PlanError(f"--ssh: {error}") from None
+    missing = (
+        not_installed(it.name, required(system, role), _SURVEYS[it].found) for it, role in used.items()
+    )
+    lacks = {it.name: _SURVEYS[it].lacks for it in used}
+    if why := next(filter(None, missing), "") or refusal(lacks, abilities(system, needs)):
+        raise PlanError(f"--ssh: {why}")
+
+
+def groups(ssh: str, nodes: int, most: int | None = None) -> list[str]:
+    """Split the value of --ssh into as many equal groups of at least so many machines as there can be."""
+    words = [word.strip() for word in ssh.split(",")]
+    count = max(1, min(len(named(ssh)) // nodes, most or len(words)))
+    size = len(words) // count
+    return [",".join(words[at : at + size]) for at in range(0, count * size, size)]
+
+
+async def _survey(chosen: Sequence[Machine], names: Collection[str]) -> None:
+    fleet = Fleet({it.name: it for it in chosen})
+    try:
+        await fleet.open()
+        lacks, found = await asyncio.gather(
+            fleet.lacks(ABILITIES), fleet.each(lambda _, it: it.ask("find", names=[*names]))
+        )
+    finally:
+        await fleet.close()
+    _SURVEYS.update({it: _Survey(lacks[it.name], names, found[it.name]) for it in chosen})

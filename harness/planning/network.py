@@ -1,0 +1,100 @@
+"""Chooses between hosts and proxies, and takes a test to its hosts."""
+
+from __future__ import annotations
+
+import os
+import threading
+from typing import Any
+
+from crosswind.clusters.netns.hosts import probe
+from crosswind.clusters.netns.hosts.client_host import is_inside
+from crosswind.harness.defaults import MOVE_TEST, SESSION, variable
+from crosswind.harness.errors import PlanError, known
+from crosswind.system.description import Description
+
+HOSTS, PROXIES, AUTO = NETWORKS = ("hosts", "proxies", "auto")
+# The network of a plan with machines.
+SSH = "ssh"
+USE_SHELL = "put `crosswind shell --` before the command"
+# Users' code that builds on these systems may rely on the machine's localhost.
+_OLDER_THAN_HOSTS = {
+    f"crosswind.system.{name}" for name in ("etcd", "nats", "pysyncobj", "redis", "zookeeper", "example")
+}
+
+
+def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> str | None:
+    """Return the network that is asked for; None for a system that has its own. Raises PlanError.
+
+    with_own_code: whether a user's workload, fault, check or object takes part
+    """
+    if given is not None:
+        known("network", given, NETWORKS)
+    system = Description.of(system)
+    if not system.is_local:
+        if HOSTS in (given, system.network):
+            raise PlanError("--network=hosts: only a system with `start` or `roles` can run on hosts")
+        return None
+    if given is not None:
+        return given
+    said = system.network
+    if not isinstance(said, str):  # the class does not say, or has another use for the name
+        return PROXIES
+    if said not in NETWORKS:
+        raise PlanError(f"network is {said!r}; expected 'hosts', 'proxies' or 'auto'")
+    owner = None if system.is_set_on_object("network") else system.owner("network")
+    if said == AUTO and owner and owner.__module__ in _OLDER_THAN_HOSTS:
+        return PROXIES if with_own_code or system.kind.__module__ != owner.__module__ else AUTO
+    return said
+
+
+def refusal(system: Any) -> str:
+    """Return why a system cannot have hosts here, and the remedy; "" if it can."""
+    for role in Description.of(system).external:
+        return (
+            f'role {role} is External, and hosts cannot reach the machine\'s network; use network = "proxies"'
+        )
+    return probe.refusal()
+
+
+def of_session() -> str | None:
+    """Return what --network or CROSSWIND_NETWORK says to the clusters that a test starts."""
+    return SESSION.get("network") or os.environ.get("CROSSWIND_NETWORK") or None
+
+
+def machines_of_session() -> str | None:
+    """Return what --ssh or CROSSWIND_MACHINES says to the clusters that a test starts."""
+    return SESSION.get("ssh") or os.environ.get(variable("ssh")) or None
+
+
+def has_own_host() -> bool:
+    """Return whether this process can make hosts around itself. Workers of pytest-xdist would share them."""
+    return is_inside() and "PYTEST_XDIST_WORKER" not in os.environ
+
+
+def can_move_test() -> bool:
+    return bool(MOVE_TEST) and threading.current_thread() is threading.main_thread()
+
+
+def move_test() -> None:
+    """End the calling test, if there is one outside the hosts, and have pytest run it again among them."""
+    __tracebackhide__ = True
+    if can_move_test() and not has_own_host():
+        MOVE_TEST[-1]()
+
+
+def for_script(system: Any, given: str | None = None) -> str | None:
+    """Return the network for a cluster that a test drives itself; with hosts, move the test. Raises PlanError."""
+    __tracebackhide__ = True
+    if given is None and Description.of(system).is_local and (ssh := machines_of_session()):
+        raise PlanError(
+            f"--ssh={ssh}: only runs and hunts work on machines, not `start` or `explore`; leave it out"
+        )
+    network = wanted(system, given or (of_session() if Description.of(system).is_local else None))
+    if network != HOSTS:
+        return network and PROXIES
+    if why := refusal(system):
+        raise PlanError(f"--network=hosts: {why}")
+    move_test()
+    if not has_own_host():
+        raise PlanError(f"--network=hosts: outside a test of pytest, {USE_SHELL}")
+    return HOSTS

@@ -1,0 +1,490 @@
+"""A plan: everything that decides a run, as data."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, fields
+from importlib import import_module
+from numbers import Real
+from pathlib import Path
+from typing import Any, Literal, Protocol, cast
+
+from crosswind.checkers.transactions import MODELS
+from crosswind.checkers.transactions.consistency import split_names
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.process.wall_clocks import check as check_clocks
+from crosswind.harness.commands import current_test
+from crosswind.harness.defaults import (
+    AUTO_RATE,
+    CONCURRENCY,
+    MAX_RATE,
+    NODES,
+    RATE,
+    SESSION,
+    TIME_LIMIT_S,
+    flag,
+    variable,
+)
+from crosswind.harness.errors import PlanError, known
+from crosswind.harness.planning import shapes
+from crosswind.nemesis import AIMABLE, NEMESES
+from crosswind.nemesis.nemesis import Nemesis, Step
+from crosswind.nemesis.own import OwnFault
+from crosswind.nemesis.schedule import Schedule, ScheduleError, read
+from crosswind.system import ORCHESTRATOR
+from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
+from crosswind.workloads import TRANSACTIONAL, WORKLOADS
+from crosswind.workloads.padding import LEAST_BYTES
+from crosswind.workloads.workload import Shape
+
+# The implementations of Planner as (module, class). Each is imported when a plan names it: only one needs gRPC.
+_IMPLEMENTATIONS = {ORCHESTRATOR: ("crosswind.harness.adapters.orchestrator", "Orchestrator")}
+_DESCRIBED = ("crosswind.harness.adapters.system", "Subject")
+_SUBJECTS: dict[tuple[str, Path], dict[str, Any]] = {}
+
+SIMULATOR = "simulator"
+# How long a run goes on after the last step of a schedule from a file.
+LAST_S = 0.5
+# A run's id names so many faults.
+MOST_NAMED = 6
+# {a field: its option}, where they differ
+_OPTIONS = {"time_limit_s": "time-limit", "checks": "check", "quiet_s": "quiet-time"}
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """One run's options.
+
+    workload:     one of ours by its name, or a user's own by a word (system/loading.py); "register+set":
+                  several of ours, which share the cluster, its faults, the rate and the clients
+    nemeses:      likewise, all at work in the one run; "kill:api" is aimed at a role or a node
+    checks:       words of users' own checks
+    time_limit_s: how long load and faults last
+    rate:         operations a second, of all processes together; "auto": as many as cost little (auto_rate.py)
+    concurrency:  processes at a time
+    nodes:        how many; of the orchestrator's control plane 1, 3 or 5
+    attach:       use the Docker cluster that is already up
+    mutant:       a planted bug's name (crosswind.system.orchestrator.mutants), or None for the correct system
+    system:       the system under test: a name, or the path of a Python file (system/loading.py)
+    consistency:  what transactions must satisfy (checkers.transactions.MODELS); of several, with commas or in a
+                  list, all; None: strict-serializable
+    schedule:     a file with the faults and their times, or a run directory; None: they are drawn. It decides
+                  the nemeses
+    network:      "hosts", "proxies" or "auto"; None: as the system says. The plan keeps the one that is used
+    ssh:          the machines for the nodes, such as "n1,n2,n3"; then the network is "ssh"
+    fail_fast:    end the run at the first violation that is found while it goes on
+    client_processes: run the system's Client in so many other processes; 0: in this one
+    back_to_back: one fault at a time, each as soon as the system serves again (back_to_back.py)
+    may_skip:     with that, kinds of fault that were not reached or not proven only cause a warning
+    stretch:      drawn faults, and the gaps between them, last so many times as long as usual
+    tried:        crash points that earlier runs have seen and tried
+    keys:         how many keys a workload uses at a time; None: as many as usual
+    first_key:    the number in the name of the first key; None: drawn from the seed
+    value_bytes:  the size of the largest values of registers; 0: they are integers
+    quiet_s:      how long nothing asks the nodes before the final reads
+    """
+
+    workload: str
+    nemeses: tuple[str, ...]
+    seed: int
+    cluster: str = "local"
+    time_limit_s: float = TIME_LIMIT_S
+    rate: float | Literal["auto"] = RATE
+    concurrency: int = CONCURRENCY
+    nodes: int = NODES
+    mutant: str | None = None
+    attach: bool = False
+    system: str = ORCHESTRATOR
+    consistency: str | None = None
+    schedule: str | None = None
+    checks: tuple[str, ...] = ()
+    network: str | None = None
+    fail_fast: bool = False
+    client_processes: int = 0
+    tried: tuple[dict[str, Any], ...] = field(default=(), compare=False, repr=False)
+    keys: int | None = None
+    first_key: int | None = None
+    value_bytes: int = 0
+    quiet_s: float = 0.0
+    back_to_back: bool = field(default=False, kw_only=True)
+    ssh: str | None = field(default=None, kw_only=True)
+    stretch: float = field(default=1.0, kw_only=True)
+    may_skip: bool = field(default=False, kw_only=True, compare=False)
+
+    def __post_init__(self) -> None:
+        for name in ("seed", "time_limit_s", "rate", "concurrency", "nodes", "client_processes", "stretch"):
+            if not isinstance(value := getattr(self, name), Real) and (name, value) != ("rate", AUTO_RATE):
+                raise PlanError(f"{name}={value!r}: expected a number")
+        object.__setattr__(self, "cluster", full_name(self.cluster))
+        if self.schedule is not None:
+            self._follow(Path(self.schedule).resolve())  # `latest` is another run as soon as this one begins
+        shapes.check_names(self.workloads)
+        self._check_nemeses()
+        if self.consistency is not None:
+            names = split_names(self.consistency)
+            for name in names:
+                known("consistency", name, list(MODELS))
+            object.__setattr__(self, "consistency", ",".join(names))
+            if TRANSACTIONAL.isdisjoint(self.workloads):
+                raise PlanError(
+                    f"--consistency={self.consistency} --workload={self.workload}:"
+                    " only txn and rw-register have this option"
+                )
+        try:
+            for word in self.checks:
+                load(word, CHECK)
+        except LoadError as error:
+            raise PlanError(str(error)) from None
+        roles = self.subject.roles(self)
+        object.__setattr__(self, "nodes", len(roles))
+        for word in self.fault_words:
+            aims = dict.fromkeys([*roles.values(), *roles])
+            if ":" in word and word.partition(":")[2] not in aims:
+                raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
+        self._check_numbers()
+        self._check_shape()
+        if self.system == ORCHESTRATOR and (self.back_to_back or self.rate == AUTO_RATE):
+            given = "--back-to-back" if self.back_to_back else "--rate=auto"
+            raise PlanError(
+                f"{given}: the orchestrator does not have this option; name a system with --system"
+            )
+        object.__setattr__(self, "network", self.subject.network(self))
+        self.subject.check(self)
+
+    def _check_nemeses(self) -> None:
+        for word in self.nemeses:
+            name, aimed, _ = word.partition(":")
+            if not is_own(word):
+                known("nemesis", name, NEMESES)
+                if aimed and name not in AIMABLE:
+                    raise PlanError(
+                        f"--nemesis={word}: {name} cannot be aimed; these can: {', '.join(AIMABLE)}"
+                    )
+        given = f"--nemesis={','.join(self.nemeses)}"
+        if len(self._own_faults()) < sum(map(is_own, self.nemeses)):
+            raise PlanError(f"{given}: two faults have one name; give each an attribute `name`")
+        if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
+            raise PlanError(f"{given}: name one nemesis or several different ones")
+        if "none" in self.nemeses and len(self.nemeses) > 1:
+            raise PlanError(f"{given}: 'none' goes with no other nemesis")
+
+    def _follow(self, schedule: Path) -> None:
+        """Take the nemeses from a schedule, and make the run long enough for it."""
+        here = Path.cwd()
+        path = schedule.relative_to(here) if schedule.is_relative_to(here) else schedule
+        object.__setattr__(self, "schedule", str(path))
+        steps = self.steps
+        object.__setattr__(self, "nemeses", self.nemeses_of(steps))
+        object.__setattr__(self, "time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
+
+    def check_faults(self, check_disks: Callable[[], None]) -> None:
+        """Raise PlanError, with the remedy, if this machine does not permit one of the faults."""
+        try:
+            if self.needs_disks:
+                check_disks()
+            if self.cluster == "local" and self.ssh is None and "clock" in self.needs:
+                check_clocks()
+        except ClusterError as error:
+            raise PlanError(f"--nemesis={','.join(self.nemeses)}: {error}") from None
+
+    def _check_numbers(self) -> None:
+        for name, value, least, most in (
+            ("seed", self.seed, 0, 2**63 - 1),
+            ("time-limit", self.time_limit_s, 3, 86_400),
+            ("rate", self.least_rate, 0.1, int(MAX_RATE)),
+            ("client-processes", self.client_processes, 0, 64),
+            ("concurrency", self.concurrency, 1, 1_000),
+            ("stretch", self.stretch, 1, 100),
+        ):
+            if not least <= value <= most:
+                raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
+
+    def _check_shape(self) -> None:
+        for name, kind, least, most in (
+            ("keys", int, 1, shapes.MOST_KEYS),
+            ("first_key", int, 0, 2**62),
+            ("value_bytes", int, LEAST_BYTES, 2**30),
+            ("quiet_s", Real, 0, 86_400),
+        ):
+            if (value := getattr(self, name)) == self.__dataclass_fields__[name].default:
+                continue
+            given = f"--{_option(name)}={_text(value)}"
+            if not (isinstance(value, kind) and least <= cast(float, value) <= most):
+                raise PlanError(
+                    f"{given}: expected a {'whole ' * (kind is int)}number from {least} to {most}"
+                )
+            if self.system == ORCHESTRATOR:
+                raise PlanError(f"{given}: only a --system with a Client has this option")
+            if not shapes.applies(name, self.workloads):
+                able = ", ".join(filter(lambda it: shapes.applies(name, [it]), WORKLOADS))
+                raise PlanError(f"{given} --workload={self.workload}: only these have this option: {able}")
+        if (count := len(self.workloads)) > 1:
+            if self.system == ORCHESTRATOR:
+                raise PlanError(
+                    f"--workload={self.workload}: the orchestrator takes one workload a run;"
+                    f" use --workload={','.join(self.workloads)}"
+                )
+            object.__setattr__(self, "concurrency", max(self.concurrency, count * shapes.CLIENTS_A_WORKLOAD))
+
+    @property
+    def workloads(self) -> tuple[str, ...]:
+        """The workloads that share the run; usually one."""
+        return shapes.names_in(self.workload)
+
+    @property
+    def shape(self) -> Shape:
+        """What its workloads vary, if the system is a user's."""
+        first_key = shapes.drawn_first_key(self.seed) if self.first_key is None else self.first_key
+        return Shape(first_key, self.value_bytes)
+
+    def faults(self) -> dict[str, Nemesis]:
+        """Return {name: nemesis} for one run."""
+        ours = [word.partition(":")[0] for word in self.nemeses if not is_own(word)]
+        return {name: self.subject.nemesis(name) for name in ours} | self._own_faults()
+
+    def _own_faults(self) -> dict[str, Nemesis]:
+        return {fault.name: fault for fault, _ in map(_own_fault, filter(is_own, self.nemeses))}
+
+    @property
+    def fault_words(self) -> list[str]:
+        """Return the nemeses as schedules and histories name them: a name, and an aim if there is one."""
+        return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
+
+    def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
+        """Return the nemeses of a plan like this one that has only these steps."""
+        own = {_own_fault(word)[0].name: word for word in self.nemeses if is_own(word)}
+        used = {step.nemesis if step.nemesis in own else step.word: None for step in steps}
+        return tuple(own.get(name, name) for name in used) or ("none",)
+
+    @property
+    def steps(self) -> Schedule:
+        """Read the schedule's file; () without one. Raises PlanError."""
+        try:
+            return () if self.schedule is None else read(Path(self.schedule), self._own_faults())
+        except ScheduleError as error:
+            raise PlanError(f"--schedule: {error}") from None
+
+    @property
+    def subject(self) -> Planner:
+        """Return the system under test."""
+        return subject(self.system)
+
+    @property
+    def pace(self) -> float:
+        return self.subject.pace * self.stretch
+
+    @property
+    def id(self) -> str:
+        """Such as append-partition-local-s7; options other than the usual ones follow."""
+        parts = [
+            _joined([*map(name_of, self.workloads)]),
+            _joined(self.fault_words),
+            self.subject.where(self),
+            f"s{self.seed}",
+        ]
+        if self.nodes != NODES:
+            parts.append(f"n{self.nodes}")
+        if self.mutant is not None:
+            parts.append(self.mutant.rpartition(":")[2])
+        return "-".join(parts)
+
+    @property
+    def least_rate(self) -> float:
+        """Return the rate; of an automatic one, that at which it begins."""
+        if not isinstance(self.rate, str) and self.rate != RATE:
+            return self.rate
+        # The default grows with the clients of many workloads.
+        return max(RATE, RATE * len(self.workloads) * shapes.CLIENTS_A_WORKLOAD // CONCURRENCY)
+
+    @property
+    def has_time_limit(self) -> bool:
+        """Return whether another time than the default was asked for."""
+        return self.time_limit_s != TIME_LIMIT_S
+
+    @property
+    def length_s(self) -> float:
+        """How long load and faults last: as long as asked for, or as the nemeses need; by default long
+        enough for three faults in a user's system."""
+        if self.back_to_back:
+            return self.time_limit_s
+        needed = [nemesis.min_time_s for nemesis in self.faults().values()]
+        if self.schedule is not None:  # its times are real ones
+            return max(self.time_limit_s, *needed)
+        usual_s = 0.0
+        if not self.has_time_limit and self.nemeses != ("none",):
+            needed.append(self.subject.least_time_s)
+            usual_s = max(getattr(nemesis, "usual_time_s", 0.0) for nemesis in self.faults().values())
+        return max(self.time_limit_s, self.pace * max(needed), usual_s)
+
+    @property
+    def needs(self) -> frozenset[str]:
+        """Return the capabilities that its workload and its faults need of a cluster."""
+        ours = [WORKLOADS[name] for name in self.workloads if not is_own(name)]
+        return frozenset().union(*(it.needs for it in ours), *(it.needs for it in self.faults().values()))
+
+    @property
+    def needs_store(self) -> bool:
+        """Whether the cluster must run an object store."""
+        return "minio" in self.needs
+
+    @property
+    def needs_disks(self) -> bool:
+        """Return whether the nodes' files must be on disks that can lose power and fail."""
+        return self.cluster != SIMULATOR and bool(self.needs & {"power", "disk", "disk-files"})
+
+    @property
+    def loadable(self) -> bool:
+        """Return whether its words alone give this plan again. Otherwise only the test that made it can."""
+        return all(word.loadable for word in self.references)
+
+    @property
+    def references(self) -> list[Reference]:
+        """Return the classes, functions and objects that a test has passed."""
+        words = (self.system, self.workload, *self.nemeses, *self.checks)
+        return [word for word in words if isinstance(word, Reference)]
+
+    @property
+    def command(self) -> str:
+        """The command that repeats this run."""
+        return self.command_with(self.schedule)
+
+    def command_with(self, schedule: str | None) -> str:
+        """Return the command that repeats this run with the faults of a schedule's file."""
+        if not self.loadable:
+            kept = {
+                name: value
+                for name in ("ssh" if self.ssh else "network", "seed")
+                if (value := getattr(self, name)) is not None
+            }
+            if "test" in SESSION:
+                return shlex.join(
+                    ["pytest", current_test(), *(f"{flag(name)}={kept[name]}" for name in kept)]
+                )
+            return shlex.join([*(f"{variable(name)}={kept[name]}" for name in kept), *sys.orig_argv])
+        words = ["pytest", f"{flag('workload')}={self.workload}"]
+        if named := [word for word in self.nemeses if schedule is None or is_own(word)]:
+            words.append(f"{flag('nemesis')}={','.join(named)}")
+        for option in fields(self)[2:]:
+            value = schedule if option.name == "schedule" else getattr(self, option.name)
+            name = _option(option.name)
+            if name == "consistency" and "," in (value or ""):
+                name = "consistency-models"  # to --consistency, a comma asks for another run
+            if not option.compare or (name == "network" and self.ssh):
+                continue
+            if option.default is False:
+                words += [flag(name)] * bool(value)
+            elif value != option.default:
+                words.append(f"{flag(name)}={'max' if (name, value) == ('rate', MAX_RATE) else _text(value)}")
+        return shlex.join(words)
+
+    def to_json(self) -> dict[str, Any]:
+        plan = asdict(self) | {"nemeses": [*map(str, self.nemeses)], "checks": [*map(str, self.checks)]}
+        del plan["tried"]
+        return plan
+
+    @classmethod
+    def from_json(cls, plan: dict[str, Any]) -> Plan:
+        """Raises PlanError, or TypeError for a plan of another version."""
+        plan = {"network": "proxies", **plan}  # older plans do not say it
+        if plan.get("system", ORCHESTRATOR) != ORCHESTRATOR and shapes.applies(
+            "first_key", [plan.get("workload", "")]
+        ):
+            plan = {"first_key": 0, **plan}  # and their keys began at 0
+        return cls(
+            **{**plan, "nemeses": tuple(plan.get("nemeses", ())), "checks": tuple(plan.get("checks", ()))}
+        )
+
+
+class Planner(Protocol):
+    """What a plan needs of a system under test. `System` in harness/trial.py adds what a run needs.
+
+    pace:         how many times as long as usual faults, the gaps between them and deadlines are
+    least_time_s: how long a run with faults is by default, before the pace
+    max_value_bytes: the size of the largest value that its client takes; 0: only integers
+    has_networks: whether its nodes can run on hosts or behind proxies
+    """
+
+    least_time_s: float
+    has_networks: bool = False
+    max_value_bytes: int = 0
+
+    @property
+    def pace(self) -> float: ...
+
+    def where(self, plan: Plan) -> str:
+        """Return the part of a run's id that tells what was tested."""
+
+    def supports(self, plan: Plan) -> str:
+        """Say which faults are possible."""
+
+    def usual_runs(
+        self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
+    ) -> list[tuple[str, tuple[str, ...]]]:
+        """Return the pairs of a workload and faults to run, with defaults for what is not given."""
+
+    def roles(self, plan: Plan) -> Mapping[str, str]:
+        """Return {node: role}. Raises PlanError for a number of nodes that the system cannot have."""
+
+    def network(self, plan: Plan) -> str | None:
+        """Return "hosts", "proxies" or "ssh"; None if the plan's cluster leaves no choice. Raises PlanError."""
+        if plan.ssh is not None:
+            raise PlanError(f"--ssh={plan.ssh}: the orchestrator runs only here; name a system with --system")
+        if plan.network not in (None, "auto", "proxies"):
+            raise PlanError(
+                f"--network={plan.network}: only a system with `start` or `roles` has this option"
+            )
+        return None
+
+    def check(self, plan: Plan) -> None:
+        """Raise PlanError for a plan that the system does not support."""
+
+    def check_machine(self, plan: Plan) -> None:
+        """Raise PlanError if this machine lacks what the plan's cluster needs."""
+
+    def nemesis(self, name: str) -> Nemesis: ...
+
+
+def full_name(cluster: str) -> str:
+    """Return the cluster's name. `sim` is short for the simulator, and what older runs have saved."""
+    return SIMULATOR if cluster == "sim" else cluster
+
+
+def subject(word: str) -> Planner:
+    """Return the system that a value of --system names. Raises PlanError."""
+    kept = vars(word) if isinstance(word, Reference) else _SUBJECTS.setdefault((word, Path.cwd()), {})
+    if "subject" not in kept:
+        module, name = _IMPLEMENTATIONS.get(word, _DESCRIBED)
+        kept["subject"] = getattr(import_module(module), name)(word)
+    return cast(Planner, kept["subject"])
+
+
+def _own_fault(word: str) -> tuple[OwnFault, str]:
+    """Return a user's fault, and its word in a schedule. Raises PlanError."""
+    try:
+        own = instance(load(word, FAULT))
+        fault = OwnFault(str(getattr(own, "name", name_of(word))), own)
+    except (LoadError, TypeError) as error:
+        raise PlanError(str(error)) from None
+    if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
+        raise PlanError(
+            f"--nemesis={word}: its name {fault.name!r} is taken or not a word; give it another `name`"
+        )
+    return fault, ":".join(filter(None, (fault.name, getattr(own, "aim", ""))))
+
+
+def _option(field: str) -> str:
+    return _OPTIONS.get(field, field.replace("_", "-"))
+
+
+def _joined(words: Sequence[str]) -> str:
+    """Join the workloads or faults of a run's id. Many would not fit into a line, or into the name of a directory."""
+    return "+".join(words) if len(words) <= MOST_NAMED else f"{words[0]}+{words[1]}+{len(words) - 2}-more"
+
+
+def _text(value: object) -> str:
+    if isinstance(value, tuple):
+        return ",".join(value)
+    return f"{value:g}" if isinstance(value, float) else str(value)

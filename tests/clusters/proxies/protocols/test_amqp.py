@@ -1,0 +1,47 @@
+"""AMQP's rarer traffic."""
+
+import pytest
+from pamqp.commands import Basic, Channel, Queue, Tx
+
+from tests.clusters.proxies.protocols.talk_amqp import CONFIRMS, OPEN, content, on, publish
+from tests.clusters.proxies.protocols.talks import replies, watch
+
+
+def test_an_empty_name_stands_for_the_declared_queue():
+    declare = (on(1, Queue.Declare(queue="jobs")), on(1, Queue.DeclareOk("jobs", 0, 0)))
+    deliver = on(1, Basic.ConsumeOk("a"), Basic.Deliver("a", 1, False, "", "jobs"), *content())
+    piece = watch([*OPEN, declare, (on(1, Basic.Consume()), deliver)])[-1]
+    assert (piece.label, piece.exchange.routine) == ("deliver jobs -> pushed", False)
+
+
+def test_a_reply_may_overtake_that_of_a_cancel():
+    asked = on(1, Basic.Cancel("a"), Basic.Get(queue="jobs"))
+    answered = on(1, Basic.GetOk(1, False, "", "a", 0), *content(), Basic.CancelOk("a"))
+    assert replies(watch([*OPEN, (asked, answered)]))[-2:] == ["get jobs -> ok", "cancel -> ok"]
+
+
+def test_a_channel_that_closes_with_a_method_in_flight_starts_anew():
+    close = (publish("a") + on(1, Basic.Cancel("a"), Channel.Close(200, "", 0, 0)), on(1, Channel.CloseOk()))
+    talk = [*OPEN, CONFIRMS, close, OPEN[-1], CONFIRMS, (publish("b"), on(1, Basic.Ack(1)))]
+    assert replies(watch(talk))[-1] == "publish b -> ok"
+
+
+def test_a_second_select_keeps_the_transaction():
+    asked = on(1, Tx.Select()) + publish() + on(1, Tx.Select(), Tx.Commit())
+    assert watch([*OPEN, (asked, b"")])[-1].label == "commit of publish jobs"
+
+
+def test_a_recover_without_a_reply_is_work():
+    assert not watch([*OPEN, (b"\1\0\1\0\0\0\5\0\x3c\0\x64\1\xce", b"")])[-1].exchange.routine
+
+
+@pytest.mark.parametrize("tag", [3, 0])
+def test_a_nack_names_only_publishes_that_wait(tag):
+    piece = watch([*OPEN, CONFIRMS, (publish() * 3, on(1, Basic.Ack(2), Basic.Ack(tag, True)))])[-1]
+    assert piece.error.reply == on(1, Basic.Ack(1, True), Basic.Nack(3, False, False))
+
+
+def test_a_returned_message_gets_no_nack():
+    returned = (publish(), on(1, Basic.Return(312, "NO_ROUTE", "", "jobs"), *content(), Basic.Ack(1)))
+    assert not watch([*OPEN, CONFIRMS, returned])[-1].error
+    assert watch([*OPEN, CONFIRMS, returned, (publish(), on(1, Basic.Ack(2)))])[-1].error

@@ -1,0 +1,89 @@
+"""Nodes that leave their cluster and join it again."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+import pytest
+
+from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.system.interface import Node
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="a user's own system needs Linux")
+NAMES = ["node-1", "node-2", "node-3"]
+
+
+class Club:
+    """A new member ends when it is started for the first time, and its vote has to be asked for twice."""
+
+    ports = {"any": 8000}
+    stubborn = False  # a member that runs cannot leave
+
+    def __init__(self) -> None:
+        self.voters, self.guests, self.asked = set(NAMES), set[str](), 0
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
+        again = f"[ -e tried ] || {{ touch tried; exit 1; }}; echo again, with $(ls) >> {node.name}.told"
+        return ["sh", "-c", f"{again if node.joins else 'touch old'}; exec sleep 60"]
+
+    def ready(self, node: Node) -> bool:
+        return True
+
+    def members(self, node: Node) -> set[str]:
+        return self.voters
+
+    def remove(self, node: Node, other: Node) -> None:
+        assert node.name != other.name
+        if self.stubborn:
+            self.stubborn = False
+            raise OSError("not now")
+        self.voters.discard(node.name)
+
+    def add(self, node: Node, other: Node) -> None:
+        self.guests.add(node.name)
+
+    def promote(self, node: Node, other: Node) -> None:
+        self.asked += 1
+        if not (node.directory / f"{node.name}.told").exists():
+            raise OSError("it has not caught up")
+        self.voters |= self.guests
+
+
+class StubbornClub(Club):
+    stubborn = True
+
+
+@pytest.mark.parametrize(("system", "refused"), [(Club, ""), (StubbornClub, "OSError: not now")])
+def test_a_node_leaves_and_joins_without_its_files(system: type[Club], refused: str, tmp_path: Path) -> None:
+    async def change() -> None:
+        cluster = SystemCluster(system, 1, NAMES, data_dir=tmp_path)
+        await cluster.start()
+        try:
+            removed = (await cluster.remove_node("node-2"))["node-2"]
+            assert removed["gone"]
+            assert removed["refused"] == refused
+            assert removed["before"] == dict.fromkeys(NAMES, NAMES)
+            assert removed["members"] == {name: ["node-1", "node-3"] for name in ("node-1", "node-3")}
+            assert await cluster.still_harmed() == ["node-2 is no member of the cluster"]
+            added = (await cluster.add_node("node-2"))["node-2"]
+            assert added["members"] == dict.fromkeys(NAMES, NAMES)
+            assert added["pid"] != removed["pid"]
+            assert await cluster.still_harmed() == []
+            assert cluster.exits == []
+        finally:
+            await cluster.stop()
+
+    asyncio.run(change())
+    assert "old" not in (tmp_path / "node-2" / "node-2.told").read_text()
+    assert (tmp_path / "node-1" / "old").exists()
+
+
+def test_only_systems_that_say_how_have_this_fault() -> None:
+    class Closed:
+        remove = members = None
+
+    assert "members" in SystemCluster.offers(Club)
+    assert "members" not in SystemCluster.offers(Closed)

@@ -1,0 +1,302 @@
+"""The decisions of a hunt, with a model of the system in place of real runs."""
+
+import contextlib
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from crosswind.checkers.verdict import Anomaly
+from crosswind.harness.cli import main
+from crosswind.harness.errors import PlanError
+from crosswind.harness.hunt.hunt import FOLLOW_UP_SHARE, Hunt
+from crosswind.harness.hunt.job import Answer
+from crosswind.harness.hunt.sources import Sources
+from crosswind.harness.hunt.space import Space, plan_of
+from crosswind.harness.planning.plan import Plan
+from crosswind.harness.search.executors import processes
+from crosswind.harness.search.loop import drive
+from crosswind.nemesis.bursts import pairs
+from crosswind.nemesis.schedule import draw, to_json
+from crosswind.reports.hunt.groups import grouped
+from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix, Options, Outcome, read
+from crosswind.reports.hunt.names import Name, is_excluded, name_of
+from crosswind.reports.hunt.summary import text
+from crosswind.reports.stored.record import RecordError
+from tests.systems.stores import described
+
+STORE = f"{described.__file__}:Led"
+
+
+@pytest.fixture(autouse=True)
+def any_machine(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Plan, "check_faults", lambda *_: None)
+
+
+def drawn(plan):
+    """Return a plan's schedule. Back to back, each kind has one turn of a second, as far as the time goes."""
+    nodes, known = "abcde"[: plan.nodes], plan.faults()
+    if not plan.back_to_back:
+        return to_json(draw(plan.fault_words, plan.seed, nodes, (), plan.length_s / plan.pace, known=known))
+    steps = []
+    for turn, word in enumerate(plan.fault_words[: int(plan.length_s)]):
+        inject, heal = pairs(draw([word], plan.seed, nodes, (), 60, known=known))[0]
+        steps += [replace(it, number=turn, at_s=turn + late_s) for it, late_s in ((inject, 0), (heal, 0.5))]
+    return to_json(steps)
+
+
+def answer(model, job):
+    """Return the outcome of a job. model: (attempt, its schedule) -> an outcome, or None for a pass"""
+    attempt = job.attempt
+    plan = plan_of(job.options, attempt.mix)
+    schedule = drawn(plan) if attempt.schedule is None else attempt.schedule
+    outcome = model(attempt, schedule) or Outcome(attempt, "yes", faults=len(schedule) // 2)
+    if outcome.ending == "yes" and outcome.faults and not outcome.effective:
+        outcome.effective = tuple(dict.fromkeys(step["nemesis"] for step in schedule))
+    outcome.took_s = plan.length_s + plan.quiet_s + 2
+    return outcome
+
+
+def hunted(model, earlier=(), **given):
+    """Return the summary of a hunt that makes one run at a time."""
+    options, now = Options(**{"system": STORE, "seed": 1, **given}), [0.0]
+
+    def work(job):
+        outcome = answer(model, job)
+        now[0] += outcome.took_s
+        return Answer(outcome)
+
+    with contextlib.closing(Journal(Path.cwd())) as journal, processes(1) as executor:
+        journal.append(options)
+        hunt = Hunt(Space(options), journal, Sources("."), earlier, clock=lambda: now[0])
+        drive(hunt, work, *executor)
+    hunt.check_started()
+    return hunt.report(complete=True)
+
+
+def correct(attempt, schedule):
+    return None
+
+
+def broken_by(**kinds):
+    def model(attempt, schedule):
+        """Fail one fault after the cause, and blame that one."""
+        injects = [step for step in schedule if step["action"] == "inject"]
+        for at, cause in enumerate(injects):
+            if kind := kinds.get(cause["nemesis"]):
+                before = {step["number"]: step["nemesis"] for step in injects[: at + 2]}
+                name = name_of("", Anomaly(kind, ""), before.values(), "", attempt.mix.workload)
+                steps = [step for step in schedule if step["number"] in before]
+                failure = Failure(name, kind, "", "<b>gone</b>", steps, [*before][-1])
+                return Outcome(
+                    attempt, "no", failure=failure, faults=len(before), effective=(*before.values(),)
+                )
+        return None
+
+    return model
+
+
+def mixes(summary):
+    return [it.attempt.mix for it in summary.outcomes if it.attempt.purpose == "search"]
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
+    summary = hunted(correct, time_s=1200, seed=seed)
+    assert summary.conclusion[0] == "yes" and 1180 < summary.spent_s <= 1200
+    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and [*summary.left_out] == ["bit-rot"]
+    calm, *early = mixes(summary)[:4]
+    assert calm.nemeses == ("none",) and all(mix.back_to_back for mix in early)
+    assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
+    assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
+    assert {it for mix in (calm, *early) for it in mix.shapes} == {"hot key", "quiet time"}
+    assert mixes(summary)[4].shapes == ("many keys",)
+    deep = [mix for mix in mixes(summary)[4:] if not mix.back_to_back]
+    assert {(("crash-point-kill",), 1), (("crash-point-kill",), 3)} <= {(it.nemeses, it.nodes) for it in deep}
+    assert any(len(mix.nemeses) > 1 for mix in deep) and any(mix.stretch > 1 for mix in deep)
+    assert "large values: Client declares no max_value_bytes" in summary.gaps
+
+
+def test_a_short_hunt_says_which_shapes_it_has_not_tried():
+    (gap,) = [it for it in hunted(correct, time_s=20).gaps if "many keys" in it]
+    assert "long faults: not drawn yet" in gap and "hot key" not in gap
+
+
+def test_a_fault_that_spoils_broad_runs_ends_up_alone():
+    summary = hunted(
+        lambda it, _: "partition" in it.mix.nemeses and Outcome(it, "vacuous", faults=1), time_s=400
+    )
+    untried = {it.case for it in summary.entries("kinds of fault") if not it.tried}
+    assert untried & summary.tried["faults"].keys() == {"partition"}
+
+
+def test_a_known_finding_is_kept_out_of_other_runs():
+    summary = hunted(correct, exclude=("lost-write/kill",), time_s=300)
+    assert not any(
+        "kill" in mix.nemeses[1:] or "crash-point-kill" in mix.nemeses[1:] for mix in mixes(summary)
+    )
+
+
+def test_workloads_that_share_data_are_kept_apart():
+    def model(attempt, _):
+        both = {"set", "register"} <= {*attempt.mix.workloads}
+        return both and Outcome(attempt, "dropped", "shared", "rehearsal", culprits=("set", "register"))
+
+    summary = hunted(model, time_s=120)
+    assert summary.conclusion[0] == "yes" and "1 dropped" in summary.endings
+    assert summary.account.count("workloads").tried == 3
+
+
+def test_the_seed_decides_the_runs():
+    one, same, other = (mixes(hunted(correct, seed=seed, time_s=100)) for seed in (1, 1, 2))
+    assert one == same != other
+
+
+def test_the_first_finding_ends_the_search_and_is_repeated_and_shrunk():
+    summary = hunted(broken_by(latency="stale-read"))
+    (finding,) = summary.findings
+    assert (str(finding.name), finding.cases[0].failure.faults) == ("not-linearizable/latency", 1)
+    assert mixes(summary)[-1] == finding.cases[0].first.attempt.mix
+    assert "came back in 3 of 3 repeats; shrunk" in text(summary)
+    assert "&lt;b&gt;gone" in Path("report.html").read_text()
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_with_all_the_search_goes_on_and_avoids_what_failed(seed):
+    summary = hunted(broken_by(partition="stale-read", pause="lost-element"), all=True, seed=seed)
+    assert {str(it.name) for it in summary.findings} == {"not-linearizable/partition", "lost-write/pause"}
+    assert 0 < sum(it.took_s for it in summary.outcomes if it.attempt.of) <= FOLLOW_UP_SHARE * 600
+    assert summary.tried["faults"]["partition"].total() < hunted(correct).tried["faults"]["partition"].total()
+
+
+def test_a_fault_that_shrinking_has_cleared_joins_broad_runs_again():
+    summary = hunted(broken_by(partition="stale-read"), all=True, time_s=1200)
+    first = summary.findings[0].cases[-1].first
+    (blamed,) = [it["nemesis"] for it in first.failure.schedule if it["number"] == first.failure.blamed][:1]
+    later = mixes(summary)[mixes(summary).index(first.attempt.mix) + 1 :]
+    assert blamed != "partition" and any(blamed in it.nemeses for it in later if len(it.nemeses) > 3)
+    assert not any("partition" in it.nemeses[1:] for it in later[-5:])
+
+
+@pytest.mark.parametrize("ending", ["vacuous", "unknown"])
+def test_a_pass_without_faults_is_not_green(ending):
+    summary = hunted(lambda attempt, faults: faults and Outcome(attempt, ending, "its reason"), time_s=60)
+    assert summary.conclusion[0] == ending and "its reason" in text(summary)
+
+
+@pytest.mark.parametrize(("part", "reached"), [("nodes=1", "start"), ("queue", "rehearsal")])
+def test_what_cannot_run_is_dropped_once_and_told(part, reached):
+    def model(attempt, schedule):
+        fails = part in (*attempt.mix.workloads, f"nodes={attempt.mix.nodes}")
+        return fails and Outcome(attempt, "dropped", "no way", reached, culprits=(part,) * (part == "queue"))
+
+    summary = hunted(model, time_s=400)
+    assert summary.conclusion[0] == "yes" and sum(it.ending == "dropped" for it in summary.outcomes) <= 2
+    assert f"{part}: dropped: no way" in summary.gaps
+
+
+def test_a_fault_is_drawn_again_if_unknown_and_less_if_without_effect():
+    def runs(ending):
+        summary = hunted(lambda it, _: it.mix.nemeses == ("partition",) and Outcome(it, ending), time_s=400)
+        return sum(mix.nemeses[0] == "partition" for mix in mixes(summary))
+
+    assert runs("vacuous") < runs("unknown")
+
+
+def test_a_system_that_never_starts_is_bad_input():
+    with pytest.raises(PlanError, match="no way"):
+        hunted(lambda attempt, _: Outcome(attempt, "dropped", "no way", "start"))
+
+
+def test_a_hunt_resumes_from_a_torn_journal_as_if_it_had_gone_on():
+    model = broken_by(partition="stale-read")
+    whole = hunted(model, all=True, time_s=300)
+    Path(FILE).write_text("".join(Path(FILE).read_text().splitlines(keepends=True)[:9])[:-20])
+    _, earlier = read(Path())
+    assert len(earlier) == 7
+    hunted(model, earlier, all=True, time_s=300)
+    assert [it.attempt for it in read(Path())[1]] == [it.attempt for it in whole.outcomes]
+    with contextlib.closing(Journal(Path())), pytest.raises(RecordError, match="still running"):
+        Journal(Path())
+
+
+def test_own_parts_join_and_unpromised_ones_do_not():
+    Path("promises.py").write_text(
+        "from tests.systems.stores.described import Led\n"
+        "class Mine(Led): not_promised = ('power-off', 'queue', 'nodes=1')\n"
+        "class Flood:\n def inject(self, node): ...\n def heal(self, node): ...\n"
+    )
+    space = Space(Options("promises.py", 1))
+    assert "promises.py:Flood" in space.faults and space.nodes == [3]
+    assert {*space.left_out} == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot"}
+    assert [*Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot"))).left_out] == [
+        "nodes=1"
+    ]
+
+
+def test_exclusion_covers_a_cause_and_no_other():
+    name = name_of(
+        "", Anomaly("lost-append", ""), ["pause", "crash-point-kill"], "before write wal/#", "append"
+    )
+    assert str(name) == "lost-write/kill+pause/before-write-wal-N"
+    for pattern in (str(name), "lost-element", "lost-write/kill", "*/kill/*wal*", "lost-write/none/append"):
+        assert is_excluded(name, "append", [pattern]), pattern
+    others = [
+        "stale-read",
+        "lost-write/power-off",
+        "lost-write/kill/after-*",
+        "lost-write/none/set",
+        "*/none",
+    ]
+    assert not is_excluded(name, "append", others)
+
+
+@pytest.mark.parametrize(
+    ("names", "findings"),
+    [
+        ("a/kill+pause a/kill b/kill a/power-off", "a/kill b/kill a/power-off"),
+        ("a/kill/x a/kill/x a/kill/y", "a/kill/x a/kill/y"),
+        ("a/kill/x a/kill/y a/kill/z", "a/kill"),
+        ("a/kill a/none/set", "a/none/set"),
+    ],
+)
+def test_equal_findings_are_grouped(names, findings):
+    outcomes = [
+        Outcome(Attempt(at, Mix("set", (), 3)), "no", failure=Failure(Name.parse(name), "", "", ""), at_s=at)
+        for at, name in enumerate(names.split())
+    ]
+    assert [str(group.name) for group in grouped(outcomes)] == findings.split()
+
+
+@pytest.mark.parametrize(
+    ("flag", "said"),
+    [
+        ("--system=torn.py", "SyntaxError"),
+        ("--system=orchestrator", "crosswind sweep"),
+        ("--time=1s", "at least 10s"),
+        ("--consistency-model=causl", "did you mean causal"),
+        ("--consistency-model=causal", "only txn"),
+        ("--jobs=0", "from 1 to"),
+        ("--nodes=0", "expected from 1"),
+        ("--nemesis=kil", "did you mean kill"),
+        ("--workload=bank", "not supported"),
+        ("--without=kil", "no workload or fault"),
+        ("--resume", "no hunt is saved"),
+    ],
+)
+def test_bad_input_is_one_line(flag, said, capsys):
+    Path("torn.py").write_text("class (")
+    assert main(["hunt", f"--system={STORE}", flag]) == 64
+    (line,) = capsys.readouterr().err.splitlines()
+    assert said in line and not Path("reports").exists()
+
+
+def test_only_transactions_get_the_consistency_model():
+    Path("both.py").write_text(
+        "class Store:\n ports = {'db': 1}\n def start(self, node, nodes): ...\n"
+        " class Client:\n  def txn(self, steps): ...\n  def read(self, key): ...\n  def write(self, key, value): ..."
+    )
+    options = Options("both.py", 1, consistency=("causal", "serializable"))
+    plans = [plan_of(options, Mix(workload, ("none",), 1)) for workload in ("txn", "register")]
+    assert [plan.consistency for plan in plans] == ["causal,serializable", None]

@@ -1,0 +1,154 @@
+"""How many clusters a hunt runs at a time, on a model of a machine."""
+
+import contextlib
+from pathlib import Path
+
+import pytest
+
+from crosswind.checkers.history import History
+from crosswind.harness.hunt.capacity import BACK_OFF_S, Capacity, Reading, read_machine
+from crosswind.harness.hunt.hunt import DISTURBED, Hunt
+from crosswind.harness.hunt.job import Answer
+from crosswind.harness.hunt.sources import Sources
+from crosswind.harness.hunt.space import Space
+from crosswind.harness.hunt.stalls import may_be_stall
+from crosswind.reports.hunt.journal import Failure, Journal, Options, Outcome
+from crosswind.reports.hunt.names import Name
+from tests.harness.hunt.test_hunt import STORE, answer, any_machine, correct  # noqa: F401
+
+TICK_S, GB, S = 0.5, 10**9, 10**9
+STUCK = Failure(Name("no-recovery", ("none",)), "node-stuck", "", "node-1 is stuck")
+EXIT = Failure(Name("unexpected-exit", ("none",)), "unexpected-exit", "", "the address is in use")
+
+
+class Machine:
+    """Runs a hunt in virtual time. Each cluster takes half a core and a gigabyte. others: cores that are busy"""
+
+    def __init__(self, cores=2, others=0, memory=64 * GB):
+        self.cores, self.others, self.memory = cores, others, memory
+        self.now_s = self.busy_s = 0.0
+        self.running, self.counts = [], []
+
+    def read(self):
+        return Reading(self.now_s, self.cores, self.busy_s, self.memory - GB * len(self.running))
+
+    def hunt(self, model=correct, time_s=60):
+        options = Options(STORE, 1, time_s, nemeses=("kill", "pause"), workloads=("set",), nodes=(3,))
+        with contextlib.closing(Journal(Path.cwd())) as journal:
+            capacity = Capacity(64, self.read)
+            hunt = Hunt(Space(options), journal, Sources("."), clock=lambda: self.now_s, capacity=capacity)
+            while hunt.tick():
+                while job := hunt.next_task():
+                    outcome = answer(model, job)
+                    self.running.append((self.now_s + outcome.took_s, job, outcome))
+                if not self.running:
+                    break
+                self.counts.append(len(self.running))
+                self.now_s += TICK_S
+                self.busy_s += TICK_S * min(self.cores, self.others + len(self.running) / 2)
+                for ended in [it for it in self.running if it[0] <= self.now_s]:
+                    self.running.remove(ended)
+                    hunt.take(ended[1], Answer(ended[2]))
+            return hunt.report(complete=True)
+
+
+@pytest.mark.parametrize(
+    ("given", "most"), [({}, 4), ({"others": 1}, 2), ({"others": 4}, 1), ({"memory": 3.5 * GB}, 2)]
+)
+def test_clusters_are_added_while_cores_and_memory_are_free(given, most):
+    machine = Machine(**given)
+    machine.hunt(time_s=30)
+    assert max(machine.counts) == most
+
+
+def test_a_quiet_moment_of_costly_clusters_adds_none():
+    machine = Machine()
+    capacity = Capacity(64, machine.read)
+    for _ in range(2):
+        capacity.note_start()
+    for cores, seconds, has_room in ((2, 10, False), (0, 1, False), (0.5, 12, True)):
+        machine.now_s += seconds
+        machine.busy_s += cores * seconds
+        assert capacity.has_room(2) is has_room
+
+
+@pytest.mark.parametrize("stalled", [False, True])
+def test_a_run_that_met_a_stall_is_not_replaced_for_a_while(stalled):
+    machine = Machine()
+    capacity = Capacity(64, machine.read)
+    for _ in range(3):
+        capacity.note_start()
+    capacity.note_end(2, stalled=stalled)
+    machine.now_s = BACK_OFF_S - 1
+    assert capacity.has_room(2) != stalled
+    machine.now_s += 2
+    assert capacity.has_room(2)
+
+
+@pytest.mark.parametrize(("again", "verdict"), [(False, "yes"), (True, "no")])
+def test_a_failure_in_a_stall_counts_only_if_it_comes_back_alone(again, verdict):
+    machine, beside = Machine(), []
+
+    def model(attempt, _):
+        beside.extend([len(machine.running)] * bool(attempt.rechecks))
+        fails = attempt.number == 3 or (again and attempt.rechecks)
+        return fails and Outcome(attempt, "no", failure=STUCK, stall_s=5, doubted=True)
+
+    summary = machine.hunt(model)
+    assert summary.conclusion[0] == verdict and beside == [0]
+    assert [it.why for it in summary.doubts] == ["the machine stalled: node-1 is stuck"]
+
+
+def test_a_run_that_a_slow_host_left_undecided_runs_again_alone():
+    def model(attempt, _):
+        if attempt.rechecks:
+            return Outcome(attempt, "no", failure=STUCK)
+        return attempt.number == 3 and Outcome(attempt, "unknown", "host too slow", doubted=True)
+
+    assert Machine().hunt(model).conclusion[0] == "no"
+
+
+def test_a_doubted_failure_that_had_no_time_to_run_again_prevents_a_pass():
+    machine = Machine()
+
+    def model(attempt, _):
+        is_last = machine.now_s + attempt.mix.time_limit_s > 23
+        return is_last and Outcome(attempt, "no", failure=STUCK, doubted=True)
+
+    summary = machine.hunt(model, time_s=30)
+    assert summary.conclusion[0] == "unknown" and "node-1 is stuck" in summary.blockers[0]
+
+
+def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
+    machine = Machine()
+    summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 100)
+    assert summary.conclusion[0] == "yes" and summary.warnings == [DISTURBED]
+    assert max(machine.counts[40:]) == 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "at_s", "lag_s", "may_be"),
+    [
+        ("node-stuck", 25, 3, True),
+        ("node-stuck", 25, 0.2, False),
+        ("node-stuck", 15, 3, False),
+        ("stalled-watch", 15, 3, True),
+        ("lost-element", 25, 3, True),
+        ("lost-element", 15, 3, False),
+        ("stale-read", 25, 3, False),
+        ("unexpected-exit", 25, 3, False),
+    ],
+)
+def test_only_a_missed_deadline_can_be_a_stall(kind, at_s, lag_s, may_be):
+    phases = {"start": 0, "load": S, "heal": 20 * S, "recovered": 21 * S, "end": 40 * S}
+    history = History(lag=[(at_s * S, int(lag_s * S))], facts={"phases": phases})
+    assert may_be_stall(history, Failure(Name(kind), kind, "", "")) == may_be
+
+
+def test_the_limits_of_a_container_count(tmp_path):
+    assert read_machine(tmp_path).cores >= 1
+    files = {"cpu.max": "50000 100000", "cpu.stat": "usage_usec 7000000", "memory.max": "900"}
+    for name, content in (files | {"memory.current": "500", "memory.stat": "inactive_file 100"}).items():
+        (tmp_path / name).write_text(f"{content}\n")
+    reading = read_machine(tmp_path)
+    assert (reading.cores, reading.busy_s, reading.free_bytes) == (0.5, 7, 500)

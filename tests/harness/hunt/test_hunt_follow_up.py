@@ -1,0 +1,72 @@
+"""Which conditions of a finding the hunt finds needless, and how many runs it spends on that."""
+
+import pytest
+
+from crosswind.harness.hunt.follow_up import REPEATS, follow_up
+from crosswind.nemesis.nemesis import Step
+from crosswind.nemesis.schedule import to_json
+from crosswind.reports.hunt.groups import Case
+from crosswind.reports.hunt.journal import Attempt, Failure, Mix, Options, Outcome
+from crosswind.reports.hunt.names import Name, harms
+from tests.harness.hunt.test_hunt import STORE, any_machine  # noqa: F401
+
+POINT = {"phase": "load", "point": "after write log", "nodes": "node-2", "harm": "power", "torn": False}
+FAULTS = [
+    ("pause", "one", {}),
+    ("stop", "one", {}),
+    ("latency", "all", {"extra_ms": 400, "jitter_ms": 0}),
+    ("crash-point-power", "all", POINT),
+    ("kill", "all", {"lose_unsynced": False}),
+]
+
+
+def followed(fails, blamed):
+    """Return a case after all its runs. fails: (the kinds of fault, the mix) -> whether a run fails"""
+
+    def outcome(attempt, steps):
+        kinds = {step["nemesis"] for step in steps}
+        if attempt.number > 1 and not fails(kinds, attempt.mix):
+            return Outcome(attempt, "yes")
+        name = Name(
+            "lost-write", harms(kinds) or ("none",), "after-write-log" * ("crash-point-power" in kinds)
+        )
+        return Outcome(attempt, "no", failure=Failure(name, "", "", "", steps, blamed, "set"))
+
+    steps = [
+        Step(number, 5 * number + at_s, nemesis, action, target, {"pick": 0.5, **options})
+        for number, (nemesis, target, options) in enumerate(FAULTS)
+        for at_s, action in ((1, "inject"), (2, "heal"))
+    ]
+    mix = Mix("register+set", tuple(it[0] for it in FAULTS), 3, 1, 25, back_to_back=True, keys=1, quiet_s=5)
+    case = Case(outcome(Attempt(1, mix), to_json(steps)))
+    while attempt := follow_up(Options(STORE, 1), case, len(case.follow_ups) + 2):
+        case.follow_ups.append(outcome(attempt, attempt.schedule))
+    return case
+
+
+@pytest.mark.parametrize("blamed", [0, 3, 4])
+@pytest.mark.parametrize(
+    ("needs", "name"),
+    [
+        ([{"pause"}], "pause"),
+        ([{"stop"}, {"kill"}], "kill+stop"),
+        ([{"crash-point-power", "power-off"}], "power-off"),
+        ([{"crash-point-power"}], "power-off/after-write-log"),
+        ([], "none"),
+    ],
+)
+def test_a_name_has_only_what_the_failure_needs(needs, name, blamed):
+    case = followed(lambda kinds, mix: all(kinds & any_of for any_of in needs), blamed)
+    smallest = case.smallest.attempt.mix
+    assert str(case.failure.name) == f"lost-write/{name}"
+    assert (smallest.workload, smallest.shapes) == ("set", ())
+
+
+def test_a_shape_and_a_second_workload_stay_if_they_are_needed():
+    smallest = followed(lambda _, mix: mix.quiet_s and len(mix.workloads) == 2, 4).smallest.attempt.mix
+    assert str(smallest) == "register+set, none, 3 nodes, quiet time"
+
+
+def test_a_failure_that_never_comes_back_gets_one_guess_and_its_repeats():
+    purposes = [it.attempt.purpose for it in followed(lambda *_: False, 4).follow_ups]
+    assert purposes == ["shrink", *["repeat"] * REPEATS]

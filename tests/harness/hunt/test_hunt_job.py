@@ -1,0 +1,115 @@
+"""One run of a hunt in its own process, and single runs: a verdict of no is told in every phase."""
+
+from pathlib import Path
+
+import pytest
+
+import crosswind
+from crosswind.harness.hunt import job
+from crosswind.harness.hunt.job import GRACE_S, Job, carry_out
+from crosswind.harness.hunt.sources import Sources
+from crosswind.harness.search.executors import threads
+from crosswind.reports.hunt.journal import Attempt, Mix, Options
+from crosswind.reports.stored.record import RecordError, RunDirectory
+from tests.systems.stores import aborting
+
+pytestmark = pytest.mark.slow
+
+SYSTEM = f"""
+import sys
+sys.path.insert(0, {str(Path(__file__).parents[3])!r})
+from crosswind.harness import run, system
+from tests.systems.stores.aborting import *
+system.REHEARSAL_DEADLINE_S = 3
+"""
+# The job's time ends as the judging begins, and that takes longer than usual.
+SLOW_JUDGE = f"""
+import time
+def slowly(*given, judge=run.judge):
+    open("judging", "w").close()
+    time.sleep({GRACE_S + 2})
+    return judge(*given)
+run.judge = slowly
+"""
+FULL = """
+from crosswind.reports.stored.record import RecordError, RunDirectory
+def refuse(*_):
+    raise RecordError("no space")
+RunDirectory.write_results = refuse
+"""
+
+
+@pytest.fixture(autouse=True)
+def own_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def answer_of(name, more=""):
+    Path("mydb.py").write_text(f"{SYSTEM}{more}\nclass Mine({name}): pass")
+    attempt, options = Attempt(1, Mix("set", ("none",), 1)), Options("mydb.py:Mine", 1)
+    with threads(1) as (executor, _):
+        task = Job(attempt, options, Sources(str(Path.cwd())), [], 120, "", None, among_hosts=False)
+        return executor.submit(carry_out, task).result()
+
+
+@pytest.mark.parametrize(
+    ("name", "ending", "reached", "broke"),
+    [
+        ("Aborts", "no", "rehearsal", False),
+        ("DiesAtStart", "no", "start", False),
+        ("GivesUp", "dropped", "rehearsal", True),
+        ("Garbles", "dropped", "load", True),
+        ("GarblesAtOnce", "dropped", "rehearsal", True),
+        ("NeverAnswers", "dropped", "rehearsal", True),
+        ("Unimplemented", "dropped", "rehearsal", False),
+        ("Refuses", "dropped", "rehearsal", False),
+    ],
+)
+def test_a_failure_is_told_from_a_workload_that_is_not_supported(name, ending, reached, broke):
+    answer = answer_of(name)
+    outcome = answer.outcome
+    assert (outcome.ending, outcome.reached, outcome.broke) == (ending, reached, broke), outcome.why
+    if ending == "no":
+        assert outcome.failure.kind == "unexpected-exit" and answer.archive and not outcome.why
+
+
+def test_a_run_whose_time_is_up_is_still_judged(monkeypatch):
+    def until_judging(process, until_s, wait=job._wait):
+        monkeypatch.setattr(job, "_wait", wait)
+        while not Path("judging").exists() and not job._has_ended(process, 0.1):
+            pass
+        return False
+
+    monkeypatch.setattr(job, "_wait", until_judging)
+    answer = answer_of("Invents", SLOW_JUDGE)
+    assert answer.outcome.ending == "no" and answer.archive
+
+
+def test_a_run_that_cannot_be_saved_still_answers():
+    answer = answer_of("Invents", FULL)
+    assert answer.outcome.ending == "no" and not answer.archive
+
+
+def test_a_single_run_says_that_its_server_died_in_the_rehearsal(monkeypatch):
+    monkeypatch.setattr("crosswind.harness.adapters.system.REHEARSAL_DEADLINE_S", 3)
+    with pytest.raises(AssertionError, match=r"(?s)^FAIL.*node-1 ended with exit code -6"):
+        crosswind.run(aborting.Aborts, "set", "none", nodes=1, network="proxies")
+
+
+@pytest.mark.parametrize("name", ["write_worker_states", "write_columns", "write_report"])
+def test_a_single_run_shows_its_violation_although_it_cannot_be_saved(name, monkeypatch):
+    def refuse(*_):
+        raise RecordError("no space")
+
+    monkeypatch.setattr(RunDirectory, name, refuse)
+    with pytest.raises(AssertionError, match=r"(?s)^FAIL.*1000000000.*no space"):
+        crosswind.run(aborting.Invents, "set", "none", nodes=1, time_limit_s=3, network="proxies")
+
+
+def test_a_pass_that_cannot_be_saved_is_an_error(monkeypatch):
+    def refuse(*_):
+        raise RecordError("no space")
+
+    monkeypatch.setattr(RunDirectory, "write_report", refuse)
+    with pytest.raises(RecordError, match=r"^no space$"):
+        crosswind.run(aborting.Setsid, "set", "none", nodes=1, time_limit_s=3, network="proxies")
