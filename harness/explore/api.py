@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import math
 import os
+import re
 import shlex
 import sys
 import time
 import warnings
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -25,7 +26,7 @@ from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.disk.command import Command
-from crosswind.harness.explore.disk.explorer import DiskExplorer, subjects
+from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
 from crosswind.harness.explore.explorer import Explorer
 from crosswind.harness.explore.points import AT_DISK, Selection, fault_names
 from crosswind.harness.explore.progress import Progress
@@ -42,6 +43,10 @@ from crosswind.reports.exploration.text import summary
 from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
+# A search fills in the result. Its options are checked before, so that a wrong one starts nothing.
+_Search = Callable[[Exploration, Progress, Selection], None]
+_Disks = AbstractContextManager[NewSubject]
+
 
 class ExplorationFailed(AssertionError):
     """An exploration did not pass. `result` has its trials."""
@@ -57,11 +62,11 @@ class IncompleteExploration(UserWarning):
 def explore(
     system: SystemLike | Roles,
     scenario: Callable[[App, str], object] | Callable[[Command, str], object],
-    faults: str | Sequence[str] = "lose-reply,crash",
+    faults: str | Sequence[str] | None = None,
     *,
     check: Callable[[App, str, bool], object] | Callable[[Command, str, bool], object] | None = None,
-    only: str = "",
-    skip: str = "",
+    only: str | re.Pattern[str] = "",
+    skip: str | re.Pattern[str] = "",
     allow_gaps: bool | str | Sequence[str] = False,
     repeats: int = 10,
     watch_s: float = 0.5,
@@ -83,8 +88,9 @@ def explore(
     system:     what `crosswind.start` takes
     scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async
     faults:     "all", or any of lose-request, lose-reply, hang, crash, restart, late-reply and error-reply;
-                with `check`, any of kill, power-off and io-error. "race", which "all" does not include, tries the
-                orders of the requests of `app.together`, and the other faults within those of up to one switch
+                by default lose-reply and crash. With `check`, any of kill, power-off and io-error.
+                "race", which "all" does not include, tries the orders of the requests of `app.together`,
+                and the other faults within those of up to one switch
     check:      a function of (app, key, finished). With it, the faults hit each disk call instead, by default all
                 three. It runs after the restart; `finished` tells whether the scenario had returned without an error
     only, skip: a text or regular expression that selects trials by their line
@@ -102,39 +108,36 @@ def explore(
     crash_states: how many states of one power failure to try; by default 200, or 30 for servers
     """
     __tracebackhide__ = True
-    on_disk = check is not None
-    others = [it for it in fault_names(faults) if it != RACE]
-    is_race = others != fault_names(faults)
-    budget_s = (60.0 if is_race else 300.0) if budget_s is None else budget_s
-    _check_numbers(
-        depth,
-        crash_states,
-        on_disk=on_disk,
-        watch_s=watch_s,
-        timeout_s=timeout_s,
-        budget_s=budget_s,
-        late_s=late_s,
-        recover_s=recover_s,
-    )
-    faults = list(AT_DISK) if on_disk and faults == "lose-reply,crash" else faults
+    on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
+    names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
+    others, is_race = [it for it in names if it != RACE], RACE in names
+    is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
     try:
-        if is_race:
-            _check_race(switches, depth, on_disk=on_disk, selects=bool(only or skip) and not others)
-        trial = os.environ.get(TRIAL_VARIABLE, "")
-        selection = Selection(
-            others if is_race else faults, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race
-        )
-        calls = (
-            OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
-        )
+        _check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
+        if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
+            raise PlanError(f"depth={depth!r}: expected 1, or without `check` 2")
+        if is_race and (on_disk or depth != 1):
+            raise PlanError(f'"{RACE}" goes with neither `check` nor depth=2; explore these in another call')
+        chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
+        run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = _local(system), _links(allow_gaps)
-        decrypted = _decrypted(decrypt, described, on_disk=on_disk)
+        if decrypt and on_disk:
+            raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
+        decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
+        hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
+        new_app = partial(start, system, seed=seed, network=network, decrypt=decrypted)
+        runner = Runner(new_app, run, watch_s, late_s, recover_s)
+        if isinstance(run, OrderedScenario):
+            search = _of_races(runner, run, switches, budget_s, selects=not others and bool(only or skip))
+        elif on_disk:
+            disks = subjects(system, seed, network, timeout_s)
+            search = _at_disk_calls(disks, run, crash_states, watch_s, hide)
+        else:
+            search = _at_exchanges(runner, depth, budget_s)
     except PlanError as error:
         raise error.with_traceback(None) from None
     learn(described)
-    hide = Secrets(described).hide
     spelled = spell(sys._getframe(2), system=system, scenario=scenario)  # the frame above checks_keywords
-    is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
     result = Exploration(
         system=hide(spelled["system"]),
         scenario=hide(spelled["scenario"]),
@@ -146,25 +149,13 @@ def explore(
         warnings=misspelled(described),
         allowed_links=allowed_links,
         decrypted=decrypted,
-        late_s=min(late_s, timeout_s / 2),
+        late_s=late_s,
         switches=switches if is_race else None,
     )
-    new_app = partial(start, system, seed=result.seed, network=network, decrypt=decrypted)
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     try:
-        with (
-            contextlib.closing(Progress(result)) as progress,
-            contextlib.closing(calls),
-            contextlib.closing(Runner(new_app, calls, watch_s, result.late_s, recover_s)) as runner,
-        ):
-            if isinstance(calls, OrderedScenario):
-                RaceExplorer(runner, calls, result, progress, budget_s).explore(selection)
-            elif on_disk:
-                with subjects(system, seed, network, timeout_s) as new_subject:
-                    explorer = DiskExplorer(new_subject, calls, result, progress, watch_s, hide, crash_states)
-                    explorer.explore(selection)
-            else:
-                Explorer(runner, result, progress, budget_s if depth == 2 else None).explore(selection)
+        with closing(Progress(result)) as progress, closing(run), closing(runner):
+            search(result, progress, chosen)
     except NotDecrypted as error:
         raise error.with_traceback(None) from None
     finally:
@@ -175,6 +166,38 @@ def explore(
             except OSError as error:
                 print(f"The report could not be written: {error}", file=sys.stderr)
     return _announce(result, hide(summary(result)))
+
+
+def _at_exchanges(runner: Runner, depth: int, budget_s: float | None) -> _Search:
+    """Return the search that tries each fault at each exchange."""
+    pairs_s = (budget_s or 300.0) if depth == 2 else None
+    return lambda result, progress, chosen: Explorer(runner, result, progress, pairs_s).explore(chosen)
+
+
+def _of_races(
+    runner: Runner, run: OrderedScenario, switches: int, budget_s: float | None, *, selects: bool
+) -> _Search:
+    """Return the search that tries the orders of concurrent requests. Raises PlanError."""
+    if type(switches) is not int or switches < 0:
+        raise PlanError(f"switches={switches!r}: expected a whole number from 0")
+    if selects:
+        raise PlanError(f"`only` and `skip` select faults, not orders; for one order, set {TRIAL_VARIABLE}")
+    explorer = partial(RaceExplorer, runner, run, budget_s=budget_s or 60.0)
+    return lambda result, progress, chosen: explorer(result, progress).explore(chosen)
+
+
+def _at_disk_calls(
+    disks: _Disks, run: Scenario, states: int | None, watch_s: float, hide: Callable[[str], str]
+) -> _Search:
+    """Return the search that tries each fault at each disk call. Raises PlanError."""
+    if states is not None and (type(states) is not int or states < 1):
+        raise PlanError(f"crash_states={states!r}: expected a whole number above 0")
+
+    def search(result: Exploration, progress: Progress, chosen: Selection) -> None:
+        with disks as new_subject:
+            DiskExplorer(new_subject, run, result, progress, watch_s, hide, states).explore(chosen)
+
+    return search
 
 
 def _announce(result: Exploration, said: str) -> Exploration:
@@ -190,27 +213,11 @@ def _announce(result: Exploration, said: str) -> Exploration:
     return result
 
 
-def _check_numbers(depth: int, crash_states: int | None, *, on_disk: bool, **times: float) -> None:
-    """Raise PlanError for a number that makes no sense."""
-    for name, value in times.items():
+def _check_times(budget_s: float | None, **times: float) -> None:
+    """Raise PlanError for a time that makes no sense."""
+    for name, value in (times if budget_s is None else times | {"budget_s": budget_s}).items():
         if not isinstance(value, (int, float)) or not 0 < value < math.inf:
             raise PlanError(f"{name}={value!r}: expected a number of seconds above 0")
-    if crash_states is not None and (type(crash_states) is not int or crash_states < 1):
-        raise PlanError(f"crash_states={crash_states!r}: expected a whole number above 0")
-    if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
-        raise PlanError(f"depth={depth!r}: expected 1, or without `check` 2")
-
-
-def _check_race(switches: int, depth: int, *, on_disk: bool, selects: bool) -> None:
-    """Raise PlanError for an argument that does not go with "race"."""
-    if type(switches) is not int or switches < 0:
-        raise PlanError(f"switches={switches!r}: expected a whole number from 0")
-    if on_disk or depth != 1:
-        raise PlanError(f'"{RACE}" goes with neither `check` nor depth=2; explore these in another call')
-    if selects:
-        raise PlanError(
-            f"`only` and `skip` select faults, not orders; to try one order, set {TRIAL_VARIABLE}"
-        )
 
 
 def _command(hide: Callable[[str], str], seed: int | None) -> str:
@@ -230,13 +237,6 @@ def _links(allow_gaps: object) -> list[str]:
         return [f"{caller} -> {server}" for caller, server in parse_links("allow_gaps", allow_gaps)]
     except ValueError as error:
         raise PlanError(str(error)) from None
-
-
-def _decrypted(decrypt: object, system: Any, *, on_disk: bool) -> list[str]:
-    """Return the links that `decrypt` names. Raises PlanError."""
-    if decrypt and on_disk:
-        raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
-    return [" -> ".join(link) for link in links_to_decrypt(decrypt, system)]
 
 
 def _local(system: Any) -> Any:
