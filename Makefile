@@ -80,10 +80,11 @@ test-long: setup
 
 test-all: test test-rest test-long ## run all tests; those that need Docker or a browser are skipped without one
 
-lint: setup ## ruff and mypy
+lint: setup ## ruff, mypy, and a check that each import is declared
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(BIN)/deptry checkers clusters harness nemesis reports system workloads
 
 docs: setup ## build the manual into build/site, with search and an API reference; a broken link is an error
 	$(BIN)/mkdocs build --strict
