@@ -2,6 +2,7 @@
 
 import signal
 from functools import cache
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +15,7 @@ from tests.required import lacking
 
 # Read before the tests are collected: importing the benchmarks sets both to 0.
 COMPILE_AFTER = compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS
+WITH_KERNELS = [Path(__file__).with_name(name) for name in ("checkers", "benchmarks")]
 
 
 @pytest.fixture(scope="session", autouse=True)
@@ -38,7 +40,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 def choose_kernels(item: pytest.Item) -> None:
     """Compile kernels at once for the slow tests of checkers. Other tests compile only where a user's run would."""
-    at_once = item.get_closest_marker("slow") and item.path.parent.name in ("checkers", "benchmarks")
+    at_once = item.get_closest_marker("slow") and not {*item.path.parents}.isdisjoint(WITH_KERNELS)
     compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS = (0, 0) if at_once else COMPILE_AFTER
 
 

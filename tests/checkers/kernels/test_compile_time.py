@@ -15,7 +15,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from crosswind.checkers.kernels import compiler
+from crosswind.checkers.kernels import compiled, compiler
 from crosswind.checkers.kernels.compile_time import COMPILING
 from crosswind.checkers.kernels.compiled import Kernel
 from crosswind.checkers.linear.operations import Limits
@@ -138,3 +138,8 @@ def test_a_search_is_not_stopped_while_it_is_compiled() -> None:
 
     assert stoppable(search, (), control, 0, limits) == 7
     assert compiled.is_set()
+
+
+@pytest.mark.slow
+def test_slow_tests_in_every_folder_of_the_checkers_compile_at_once():
+    assert compiled.PLAIN_NUMBERS == 0
