@@ -13,8 +13,10 @@ from tests.systems.test_broken_stores import (
     BROKEN,
     CUT,
     FIRST,
+    KILL_ONE,
     LOST,
     ONE_HARM,
+    PAUSE_QUEUE,
     STALE,
     UNEXPECTED,
     Scene,
@@ -47,13 +49,19 @@ ROWS = BROKEN + ONLY_ON_HOSTS
 # Faults and targets that only combine what other rows show on hosts.
 COMBINED = {"churn", "slow-ack", "deposed", "bare-majority", "rotate", "crash-point", "halves", "bridge"}
 COMBINED |= {"upgrade", "slow-node"}
+# Hosts harm processes and disks with the same code as local processes do. Of these, the gate runs only KILL_ALL,
+# PAUSE, CLOCK and POWER_OFF here: one for each way in which that code reaches into a host.
+SHARED = {"stop", "disk", "bit-rot", "membership", "maintenance"}
+
+
+def is_at_night(scene):
+    return scene in (KILL_ONE, PAUSE_QUEUE) or not (COMBINED | SHARED).isdisjoint(
+        {scene.nemesis, scene.target}
+    )
 
 
 def cases(rows):
-    return [
-        pytest.param(scene, *rest, marks=pytest.mark.long if COMBINED & {scene.nemesis, scene.target} else ())
-        for scene, *rest in rows
-    ]
+    return [pytest.param(*row, marks=pytest.mark.long if is_at_night(row[0]) else ()) for row in rows]
 
 
 @pytest.mark.parametrize(("scene", "store"), cases(dict.fromkeys(row[:2] for row in ROWS)), ids=name)

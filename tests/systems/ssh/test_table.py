@@ -8,13 +8,14 @@ from crosswind.checkers.verdict import Validity
 from tests.systems import feed
 from tests.systems.stores import described, on_hosts, operated, snapshots
 from tests.systems.test_broken_stores import name, run
-from tests.systems.test_broken_stores_on_hosts import COMBINED, ROWS
+from tests.systems.test_broken_stores_on_hosts import ROWS
 
 pytestmark = pytest.mark.slow
 
-# The gate runs the first row of each fault that an agent carries out by itself.
-AT_NIGHT = COMBINED - {"crash-point"} | {"maintenance"}
-FIRST_ROWS = {row[0].nemesis: row for row in reversed(ROWS) if row[0].nemesis not in AT_NIGHT}.values()
+# The gate runs the first row of one fault for each kind of request that an agent serves: rules and queues for
+# packets, connections, signals, clocks, disks and their crash points. The other faults send the same requests.
+IN_GATE = {"partition", "latency", "reset", "kill", "pause", "clock", "power-off", "crash-point"}
+FIRST_ROWS = {row[0].nemesis: row for row in reversed(ROWS) if row[0].nemesis in IN_GATE}.values()
 
 
 def cases(pick):
