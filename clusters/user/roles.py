@@ -85,6 +85,9 @@ class Roles(Described, Supervised):
 
     async def hear_exits(self) -> None:
         """Wait for the news of commands that are ending. They lose their command line before their sockets close."""
+        # A trap resets its caller at once, while the node that it has killed may still look alive. The supervisor
+        # has reported that hit by the time it answers a later request.
+        await self._ask("running")
         deadline_s = time.monotonic() + NEWS_S
         for name in self.starts.keys() - self._down:
             while time.monotonic() < deadline_s:

@@ -119,13 +119,14 @@ class Session:
 
     async def finish(self) -> None:
         """Raise what the test must not end without hearing."""
-        await self._hear_exits()
+        await self.hear_exits()
         await self.check()
         await self._check_logs(ended=True)
         for said in filter(None, (*self.unused.values(), await self._log_checks.doubt())):
             raise NoEffect(said)
 
-    async def _hear_exits(self) -> None:
+    async def hear_exits(self) -> None:
+        """Wait until the session knows of every exit and kill that the test can have noticed."""
         if isinstance(self.cluster, Roles):
             await self.cluster.hear_exits()
 
@@ -157,7 +158,7 @@ class Session:
         return (isinstance(self.cluster, Described) and self.cluster.options.start_s) or START_TIMEOUT_S
 
     async def settle(self) -> None:
-        await self._hear_exits()
+        await self.hear_exits()
         deadline_s = time.monotonic() + self.start_s
         while nodes := await self.starting():
             if time.monotonic() > deadline_s:

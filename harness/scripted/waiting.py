@@ -110,7 +110,8 @@ class Waiting:
         """Tell whether the check could not look, since `restart` had killed a server."""
         if self._session is None or isinstance(error, AssertionError):
             return False
-        time.sleep(LONGEST_PAUSE_S)  # the check may have heard of the kill before the session
+        # The check may have heard of the kill before the session.
+        self._session.loop.do(self._session.hear_exits())
         return self._session.restarted_s > self._asked_s
 
     def _passed_s(self) -> float:

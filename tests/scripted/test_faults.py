@@ -147,6 +147,22 @@ def test_a_role_that_may_end_is_started_again(app):
     assert ask(app.address("api"), "get nothing") == "0"
 
 
+@pytest.mark.parametrize("before", [True, False])
+def test_settle_waits_for_a_kill_that_only_the_caller_has_noticed(app, monkeypatch, before):
+    # A killed process keeps its command line for a moment. Here it always does, and the supervisor's news are late.
+    monkeypatch.setattr("crosswind.clusters.user.roles._has_command_line", lambda pid: True)
+    pipe = app._session.cluster._supervision._pipe._process.stdout._transport
+    loop = app._session.loop._loop
+    with app.fault("restart", "client", "db", at="get settled", before=before):
+        assert count(app, "settled") == 0
+        loop.call_soon_threadsafe(pipe.pause_reading)
+        with contextlib.suppress(ConnectionError):
+            ask(app.address("db"), "get settled")
+        loop.call_soon_threadsafe(loop.call_later, 0.1, pipe.resume_reading)
+        app.settle()
+        assert count(app, "settled") == 0
+
+
 def test_checks(app):
     answers = iter([None, "0", "7"])
     assert app.eventually(lambda: int(next(answers))) == 7
