@@ -3,17 +3,23 @@
 import asyncio
 import json
 import os
+import runpy
 import shutil
 import tarfile
+from dataclasses import asdict
 from pathlib import Path
 
+import msgspec
 import pytest
 
+import crosswind
 from crosswind.checkers.online.stored import read_digest
 from crosswind.harness.cli import main
 from crosswind.harness.judging.judge import judge
 from crosswind.nemesis import schedule
+from crosswind.reports.account import Entry
 from crosswind.reports.exploration.result import Point
+from crosswind.reports.hunt import journal
 from crosswind.reports.page.html import write_report
 from crosswind.reports.stored import record
 from crosswind.reports.stored.record import load
@@ -21,6 +27,7 @@ from tests.control_plane.nodes import Nodes
 from tests.control_plane.test_one_node import ELEMENTS, read_all
 
 RELEASES = ("e97c215", "6d11ad9")
+HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
 # {run: the exit code of its verdict}
 RUNS = {
     "e97c215/runs/passed": 0,
@@ -30,14 +37,19 @@ RUNS = {
     "6d11ad9/runs/redis": 1,
     "6d11ad9/runs/simulated": 1,
     "0d0e308/runs/redis": 0,
+    "48d5406/runs/shared": 0,
+    f"48d5406/{HUNT}/run-2": 1,
+    f"48d5406/{HUNT}/run-4": 1,
 }
 # {a checker of e97c215: the one that does its job now}
 REPLACED = {"list-append": "linearizability"}
 
 
 @pytest.fixture
-def stored(tmp_path, monkeypatch):
-    for release in (*RELEASES, "0d0e308"):
+def stored(tmp_path, monkeypatch, request):
+    """Unpack the release that the test's name has, or else all."""
+    releases = (*RELEASES, "0d0e308", "48d5406")
+    for release in [it for it in releases if it in request.node.name] or releases:
         with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
             archive.extractall(tmp_path / release)
@@ -62,9 +74,9 @@ def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
     assert all(was.checker in page for was in run.verdicts)
 
 
-@pytest.mark.parametrize("name", ["passed", "redis", "simulated"])
+@pytest.mark.parametrize("name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406"))])
 def test_a_schedule_keeps_its_steps(stored, name):
-    path = stored / "6d11ad9/runs" / name
+    path = stored / name
     was = load(path).meta["schedule"]
     assert was and schedule.to_json(schedule.read(path / "schedule.json")) == was
 
@@ -95,6 +107,69 @@ def test_the_line_of_a_trial_repeats_it_into_a_file_with_the_same_fields(
     [again] = now["trials"]
     assert was.keys() <= now.keys() and failed.keys() <= again.keys()
     assert again["outcome"] == "FAIL" and Point(**failed["point"]) == Point(**again["point"])
+
+
+@pytest.mark.slow
+def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
+    monkeypatch.chdir(stored / "48d5406")
+    options, outcomes = journal.read(Path(HUNT))
+    lines = Path(HUNT, "hunt.jsonl").read_text().splitlines()
+    for now, was in zip([options, *outcomes], lines, strict=True):
+        assert is_within(json.loads(was), json.loads(msgspec.json.encode(now))), was
+    if not shutil.which("redis-server"):
+        pytest.skip("needs Redis")
+    assert main(["hunt", f"--resume={HUNT}", "--time-limit=10s"]) == 1
+    said = capsys.readouterr().out
+    assert "2 findings in 4 runs" in said
+    assert "\nlost-write/kill+pause\n" in said and "\nnot-linearizable/kill+pause\n" in said
+
+
+def is_within(was, now):
+    """Tell whether a value is the same as it was, except for further fields."""
+    if isinstance(was, dict):
+        return isinstance(now, dict) and all(name in now and is_within(was[name], now[name]) for name in was)
+    if isinstance(was, list):
+        return isinstance(now, list) and len(was) == len(now) and all(map(is_within, was, now))
+    return was == now
+
+
+@pytest.mark.systems
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("visit", "lose-reply client -> db: INCRBY -> ok #2"),
+        ("race", "race A:1 B:2 A:1"),
+        ("file", "power-off program -> disk: after the scenario"),
+    ],
+)
+def test_a_line_of_48d5406_repeats_the_same_failure(stored, pytester, monkeypatch, name, line):
+    if not shutil.which("redis-server") or os.geteuid():
+        pytest.skip("needs Redis and root")
+    was = json.loads((stored / f"48d5406/explorations/{name}.json").read_text())
+    monkeypatch.setenv("CROSSWIND_TRIAL", line)
+    monkeypatch.chdir(stored / "48d5406")
+    pytester.runpytest_subprocess(was["command"].removeprefix("pytest ")).assert_outcomes(failed=1)
+    [file] = Path().glob("reports/explorations/*/exploration.json")
+    now = json.loads(file.read_text())
+    failed, again = was["trials"][-1], now["trials"][-1]
+    assert was.keys() <= now.keys() and failed.keys() <= again.keys()
+    assert line.endswith(again["order"] or str(Point(**again["point"])))
+    for field in ("outcome", "error", "notes", "order", "steps"):
+        assert is_within(failed[field], again[field]), field
+    assert all(asdict(Entry(**entry)).items() >= entry.items() for entry in was["account"])
+
+
+@pytest.mark.systems
+def test_a_pinned_order_keeps_its_meaning(stored):
+    if not shutil.which("redis-server"):
+        pytest.skip("needs Redis")
+    visits = runpy.run_path(stored / "48d5406/test_visit.py")
+    passed, failed = json.loads((stored / "48d5406/explorations/race.json").read_text())["trials"]
+    with crosswind.start(visits["Store"]) as app:
+        with app.in_order(passed["order"]):
+            visits["two_visits"](app, crosswind.new_key())
+        with pytest.raises(AssertionError), app.in_order(failed["order"]):
+            visits["two_visits"](app, crosswind.new_key())
 
 
 def test_a_simulated_run_takes_the_same_steps(stored, capsys):
