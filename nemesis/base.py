@@ -17,13 +17,14 @@ from crosswind.nemesis.bursts import (
     draw_pick,
     steps,
 )
+from crosswind.nemesis.does import UNDECLARED, Does
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Choices, Evidence, Setting, Step
 
 
 class BaseNemesis:
-    """The defaults of NemesisOf's attributes and methods. A subclass adds `name`, `inject`, and `undo` or `heal`.
+    """The defaults of a nemesis. A subclass adds `name`, `does`, `inject`, and `undo` or `heal`.
 
     aimable: whether its choice of nodes follows Step.aim, so that users may write "kill:api"
     weights: {target: how often `plan` draws it}. Unless the class has `targets`, these are all
@@ -31,6 +32,7 @@ class BaseNemesis:
     """
 
     name: str
+    does: Does = UNDECLARED
     needs: frozenset[str] = frozenset()
     target_needs: Mapping[str, frozenset[str]] = {}
     on: Literal["nodes", "workers"] = "nodes"

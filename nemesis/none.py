@@ -5,12 +5,14 @@ from __future__ import annotations
 from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import no_target
 from crosswind.nemesis.nemesis import Cluster, Evidence, Setting, Step
 
 
 class Peace(BaseNemesis):
     name = "none"
+    does = Does(set(), hunt_weight=1.5)
     min_time_s = 0.0
     targets = ()
     options = {}

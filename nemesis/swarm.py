@@ -14,6 +14,7 @@ from random import Random
 
 from crosswind.nemesis.bursts import CALM_AT_END_S, draw_pick, pairs
 from crosswind.nemesis.disk.errors import Disk
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.leader.bare_majority import BareMajority
 from crosswind.nemesis.leader.churn import Churn
 from crosswind.nemesis.leader.deposed import Deposed
@@ -62,6 +63,7 @@ class Swarm(Peace):
     """It injects nothing itself, since no step names it."""
 
     name = "swarm"
+    does = Does({"processes", "unsynced", "links", "disks", "data", "clocks"}, restarts=True, mixes=True)
     needs = frozenset().union(*(member.needs for member, _ in MEMBERS))
     min_nodes = 3
     min_time_s = LONG_MIN_TIME_S

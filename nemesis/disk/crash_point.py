@@ -8,10 +8,11 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, PICK, draw_pick, steps
-from crosswind.nemesis.disk.crash_points.choice import ERROR, HARMS, STALL, Chooser
+from crosswind.nemesis.disk.crash_points.choice import ERROR, HARMS, KILL, POWER, STALL, Chooser
 from crosswind.nemesis.disk.crash_points.crash import NOWHERE, Crash, look
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START, LOAD, PHASES, Row
 from crosswind.nemesis.disk.power_off import TORN
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import (
@@ -32,6 +33,15 @@ TOGETHER = 0.8
 # Nodes start again at once after a crash. A stall, or the time after an error, lasts for a failover, up to a limit.
 DOWN_S, LONGEST_S = 0.05, 5.0
 _OPEN = {"phase": LOAD, "point": "", "nodes": "", "harm": "", "torn": False}
+_DOES = Does({"processes", "unsynced", "disks"}, restarts=True, at_points=True)
+# {harm: (the fault of which it is a well-timed one, its weight)}. A power loss loses most, and so finds soonest.
+_IN_HUNTS = {
+    "": ("", 3),
+    POWER: ("power-off", 13),
+    KILL: ("kill", 11.5),
+    STALL: ("disk", 2.5),
+    ERROR: ("disk", 2.5),
+}
 
 
 class CrashPoint(BaseNemesis):
@@ -44,6 +54,8 @@ class CrashPoint(BaseNemesis):
 
     def __init__(self, harm: str = "") -> None:
         self.name = f"crash-point-{harm}" if harm else "crash-point"
+        counts_as, weight = _IN_HUNTS[harm]
+        self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
         self._harms = (harm,) if harm else tuple(HARMS)
         # The run chooses what is "". nodes: separated by spaces
         self.options: Mapping[str, Choices] = {

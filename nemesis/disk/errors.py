@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, ended, incomplete, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanHarmDisks, CanHarmFiles, Evidence, Facts, Range, Setting, Step
@@ -34,6 +35,7 @@ Inject = Callable[[_HasDisks, Step, str], Awaitable[tuple[Facts, list[str], str]
 
 class Disk(BaseNemesis):
     name = "disk"
+    does = Does({"disks", "data", "processes"}, restarts=True, also_alone=True, hunt_weight=2.5)
     needs = frozenset({"disk", "kill"})
     aimable = True
     target_needs = {

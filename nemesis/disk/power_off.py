@@ -10,6 +10,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.nemesis import CanLosePower, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.kill import GAP_S, LENGTHS, SINGLE
 from crosswind.nemesis.process.outages import start_again, take_down
@@ -22,6 +23,7 @@ TORN = 0.25
 
 class PowerOff(BaseNemesis):
     name = "power-off"
+    does = Does({"processes", "unsynced"}, restarts=True, outage=True, hunt_weight=6)
     needs = frozenset({"kill", "power"})
     aimable = True
     targets = tuple(WEIGHTS)

@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, doubted, ended, incomplete, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanKill, CanTellElections, Evidence, Facts, Step
@@ -34,6 +35,7 @@ class _Down:
 
 class BareMajority(BaseNemesis):
     name = "bare-majority"
+    does = Does({"links", "processes", "unsynced"}, restarts=True)
     needs = frozenset({"cut", "kill", "elections"})
     min_nodes = 3
     min_time_s = 12.0

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length, bursts, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, count, doubted, shown
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTellElections, Evidence, Link, Range, Setting, Step
@@ -45,6 +46,7 @@ class _Churn:
 
 class Churn(BaseNemesis):
     name = "churn"
+    does = Does({"links"}, hunt_weight=4)
     needs = frozenset({"cut", "elections"})
     min_nodes = 3
     targets = ("leaders",)

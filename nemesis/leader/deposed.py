@@ -10,6 +10,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -50,6 +51,7 @@ class _Deposed:
 
 class Deposed(BaseNemesis):
     name = "deposed"
+    does = Does({"links", "processes", "unsynced"}, restarts=True)
     needs = frozenset({"cut", "kill", "elections"})
     min_nodes = 3
     min_time_s = 4.0

@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanDelayRequests, Evidence, Link, Range, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
@@ -19,6 +20,7 @@ _PROOF = ("delayed_requests", "no request was delayed on the links; callers must
 
 class DelayRequest(BaseNemesis):
     name = "delay-request"
+    does = Does({"connections"})
     needs = frozenset({"delay-request"})
     aimable = True
     weights = WEIGHTS

@@ -9,6 +9,7 @@ from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, draw_pick
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -50,6 +51,7 @@ class _Delay:
 
 class Latency(BaseNemesis):
     name = "latency"
+    does = Does({"links"}, hunt_weight=2.5)
     needs = frozenset({"delay"})
     aimable = True
     min_nodes = 2

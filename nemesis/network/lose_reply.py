@@ -6,6 +6,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanLoseReplies, Evidence, Link, Range, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
@@ -17,6 +18,7 @@ _PROOF = ("lost_replies", "no reply crossed the links; callers must dial node.ad
 
 class LoseReply(BaseNemesis):
     name = "lose-reply"
+    does = Does({"connections"})
     needs = frozenset({"lose-reply"})
     aimable = True
     weights = WEIGHTS

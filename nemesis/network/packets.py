@@ -12,6 +12,7 @@ from random import Random
 from typing import Literal
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, count, never_injected, no_target, not_harmed
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanShape, Choices, Evidence, Facts, Link, Range, Setting, Step
@@ -59,6 +60,7 @@ class PacketNemesis:
     min_time_s: float = 3.0
     targets: tuple[str, ...] = (*WEIGHTS, "one")
     checkers: tuple[str, ...] = ()
+    does: Does = field(default=Does({"links"}, hunt_weight=1.5), compare=False)  # TCP hides most of it
     aimable = True
 
     @property
@@ -139,6 +141,13 @@ DUPLICATE = PacketNemesis(
 # TCP takes reordered packets for lost, and slows down.
 REORDER = PacketNemesis("reorder", needed="reorder", how="reorder", counted="reordered", draws=(0.1, 0.6))
 # Flips a bit in packets: only a checksum keeps the wrong data out of the log.
-CORRUPT = PacketNemesis("corrupt", needed="corrupt", how="corrupt", counted="corrupted", draws=(0.1, 0.4))
+CORRUPT = PacketNemesis(
+    "corrupt",
+    needed="corrupt",
+    how="corrupt",
+    counted="corrupted",
+    draws=(0.1, 0.4),
+    does=Does({"links"}, opt_in=True),
+)
 # Limits the bandwidth of links: packets wait in a queue, heartbeats behind entries.
 RATE = PacketNemesis("rate", needed="rate", how="rate_bytes_s", counted="queued", draws=(4_000, 30_000))

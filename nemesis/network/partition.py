@@ -14,6 +14,7 @@ from crosswind._polling import until
 from crosswind.nemesis import targets
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, leader_first, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -84,6 +85,7 @@ class _Cut:
 
 class Partition(BaseNemesis):
     name = "partition"
+    does = Does({"links"}, deposes=True, begins_with_leader=True, hunt_weight=10.5)
     needs = frozenset({"cut"})
     aimable = True
     target_needs = NEEDS

@@ -8,6 +8,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import count, name, never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanReset, Evidence, Link, Range, Step
@@ -21,6 +22,7 @@ LOOK_AGAIN_S = 0.005
 
 class Reset(BaseNemesis):
     name = "reset"
+    does = Does({"connections"}, hunt_weight=2.5)
     needs = frozenset({"reset"})
     aimable = True
     weights = WEIGHTS

@@ -9,6 +9,7 @@ from crosswind._polling import until
 from crosswind.nemesis import targets
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import ended, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanChangeMembers, Cluster, Evidence, Facts, Step
@@ -23,6 +24,7 @@ LENGTHS: tuple[Length, ...] = ((2, 0.2, 0.7), (2, 0.7, 2.0))
 
 class Membership(BaseNemesis):
     name = "membership"
+    does = Does({"members", "processes"}, restarts=True)
     needs = frozenset({"members"})
     aimable = True
     min_nodes = 3  # two members go on without the third

@@ -14,6 +14,7 @@ from typing import Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, FIRST_S, PICK, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, never_injected, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
@@ -53,6 +54,7 @@ class Upgrade(BaseNemesis):
     """What the plan is for: nodes: how many have versions; None: all. can_downgrade: as a class says it"""
 
     name = "upgrade"
+    does = Does({"processes"}, restarts=True, outage=True, hunt_weight=9)
     needs = frozenset({"kill", "versions"})
     aimable = True
     weights = WEIGHTS

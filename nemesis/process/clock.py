@@ -11,6 +11,7 @@ from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanJump, Evidence, Range, Setting, Step
@@ -31,6 +32,7 @@ TOLERANCE = 0.1
 
 class Clock(BaseNemesis):
     name = "clock"
+    does = Does({"clocks"}, also_alone=True, hunt_weight=6)
     needs = frozenset({"clock"})
     aimable = True
     target_needs = dict.fromkeys(JUMP_WEIGHTS, frozenset({"clock-jump"}))

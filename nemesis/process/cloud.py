@@ -7,6 +7,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, draw_pick
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.kill import LOSE_UNSYNCED
@@ -18,6 +19,7 @@ WEIGHTS = {"leader": 2, "one": 1}
 
 class Cloud(BaseNemesis):
     name = "cloud"
+    does = Does({"processes", "unsynced", "services"}, restarts=True, outage=True, deposes=True)
     needs = frozenset({"kill"})
     aimable = True
     min_nodes = 3  # in three clouds, so that no cloud has a majority

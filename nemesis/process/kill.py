@@ -7,6 +7,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, leader_first, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.nemesis import CanKill, Evidence, Setting, Step
 from crosswind.nemesis.process.outages import start_again, take_down
 from crosswind.nemesis.targets import choose_nodes
@@ -22,6 +23,14 @@ LOSE_UNSYNCED = 0.85
 
 class Kill(BaseNemesis):
     name = "kill"
+    does = Does(
+        {"processes", "unsynced"},
+        restarts=True,
+        outage=True,
+        deposes=True,
+        begins_with_leader=True,
+        hunt_weight=5,
+    )
     needs = frozenset({"kill"})
     aimable = True
     targets = tuple(WEIGHTS)

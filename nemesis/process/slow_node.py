@@ -8,6 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude, incomplete, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Cluster, Evidence, Facts, Range, Step
@@ -33,6 +34,7 @@ class CanThrottle(Cluster, Protocol):
 
 class SlowNode(BaseNemesis):
     name = "slow-node"
+    does = Does({"cpu"})
     needs = frozenset({"throttle"})
     aimable = True
     weights, lengths = WEIGHTS, LENGTHS

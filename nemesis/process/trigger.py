@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.evidence import conclude
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTrigger, Evidence, Facts, Link, Range, Setting, Step
@@ -47,6 +48,7 @@ class _Armed:
 
 class Trigger(BaseNemesis):
     name = "trigger"
+    does = Does({"processes", "unsynced"}, restarts=True)
     needs = frozenset({"trigger", "cut"})
     min_nodes = 3
     targets = tuple(WEIGHTS)

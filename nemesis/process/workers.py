@@ -7,6 +7,7 @@ from typing import Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
+from crosswind.nemesis.does import Does
 from crosswind.nemesis.nemesis import CanKill, CanPause, Evidence, Setting, Step
 from crosswind.nemesis.process.outages import hold_still, let_go, start_again, take_down
 from crosswind.nemesis.targets import Chosen, drawn, free
@@ -25,6 +26,7 @@ class CanHarmWorkers(CanKill, CanPause, Protocol):
 
 class Workers(BaseNemesis):
     name = "workers"
+    does = Does({"processes"}, restarts=True, outage=True)
     needs = frozenset({"kill", "pause"})
     on = "workers"
     min_time_s = 30.0
