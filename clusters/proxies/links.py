@@ -37,10 +37,11 @@ HELD_BYTES = 16 * 1024 * 1024
 
 
 class End(Enum):
-    """How a sender has ended its direction of a connection."""
+    """How a sender has ended its direction of a connection. With CLOSE, a fault ends both directions cleanly."""
 
     FIN = "fin"
     RESET = "reset"
+    CLOSE = "close"
 
 
 class Link:
@@ -338,8 +339,8 @@ class Flow:
             return
         self._ended = True
         self._read_no_more()
-        if self._sink is None and (self.kept_out or end is End.RESET):
-            self._on_end(End.RESET)
+        if self._sink is None and (self.kept_out or end is not End.FIN):
+            self._on_end(End.RESET if self.kept_out else end)
             return
         self._enqueue(self._frames.rest(), 0)
         self._enqueue(End.RESET if self._held else end, 0)

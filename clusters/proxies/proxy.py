@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import struct
 from collections.abc import Callable
@@ -106,9 +107,12 @@ class Connection:
         self._go_on(flow, passed, fate)
 
     def _go_on(self, flow: Flow, data: bytes, fate: Fate | None) -> None:
+        if fate == "close" and data and flow is self._backward:
+            # The FIN shares a segment with these bytes. Otherwise chance would decide whether a quick caller sees it.
+            self._client.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
         flow.take(data)
-        if fate == "reset":
-            flow.end(End.RESET)
+        if fate in ("reset", "close"):
+            flow.end(End(fate))
         elif fate == "hang":
             flow.fall_silent()
         elif fate == "hold":
@@ -117,7 +121,7 @@ class Connection:
             flow.fall_silent()
             if self._backward:
                 self._backward.close()
-            self._loop.call_later(PARTING_S + self._round_trip_s, self.reset)
+            self._loop.call_later(PARTING_S + self._round_trip_s, self.close)
 
     def send(self, side: Side, data: bytes) -> None:
         """Add bytes of the tap to one direction."""
@@ -268,6 +272,9 @@ class Connection:
         if self.tap and flow is self._forward:
             self.tap.end()
         other = self._server if flow is self._forward else self._client
+        if end is End.CLOSE:
+            self.close()
+            return
         if end is End.RESET or other is None:
             self.reset()
             return
@@ -286,6 +293,14 @@ class Connection:
             if end is not None and end.fileno() >= 0:
                 # Closing with a linger of zero sends RST.
                 end.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self._close()
+
+    def close(self) -> None:
+        """End the connection cleanly: both sides read the end of the stream, and get a reset if they send more."""
+        for end in filter(None, (self._client, self._server)):
+            with contextlib.suppress(OSError):
+                end.shutdown(socket.SHUT_WR)
+                end.recv(4 * SOCKET_BUFFER_BYTES)  # a socket that is closed with unread bytes sends RST
         self._close()
 
     def _close(self) -> None:

@@ -21,12 +21,15 @@ if TYPE_CHECKING:
 
 Side = Literal["request", "reply"]
 # What happens to a connection after the bytes that pass. "hold" stops one direction until the tap resumes it.
-# "part" gives the server the time to act on these bytes, and then resets the connection.
-Fate = Literal["reset", "hang", "hold", "part"]
+# "part" gives the server the time to act on these bytes, and then closes the connection.
+Fate = Literal["reset", "close", "hang", "hold", "part"]
 # {a fault on one exchange: the side at which it strikes}
 SIDES: dict[str, Side] = {
     "lose-request": "request",
     "lose-reply": "reply",
+    "close": "reply",
+    "close-idle": "reply",
+    "reset-idle": "reply",
     "hang": "reply",
     "crash": "reply",
     "restart": "reply",
@@ -35,7 +38,9 @@ SIDES: dict[str, Side] = {
     "reset": "request",
 }
 # These faults can also strike at the request, before the server has acted.
-ALSO_BEFORE = ("crash", "restart", "error-reply")
+ALSO_BEFORE = ("close", "crash", "restart", "error-reply")
+# {a fault that lets the whole reply pass: what it then does to the idle connection}
+WHEN_IDLE: dict[str, Fate] = {"close-idle": "close", "reset-idle": "reset"}
 # {a fault: the end of the link that it kills}
 KILLS = {"crash": 0, "restart": 1}
 # Ends the label of the moment after a message that gets no reply.
@@ -162,7 +167,7 @@ class Taps:
 
     naming: whether exchanges are parsed, which traps and the log need. kill: ends a node at once
     parsers: {server: a user's parser for its connections}. listeners: are told of each request and reply
-    open: the taps that name exchanges, until their connections end
+    open: the taps that name exchanges, until their connections end. asked: {caller: its last request}
     """
 
     def __init__(self, kill: Callable[[str], None], *, naming: bool) -> None:
@@ -173,6 +178,7 @@ class Taps:
         self.listeners: list[Callable[[Pair, Piece], None]] = []
         self.makers: dict[Pair, Callable[[Taps, Pair, Callable[[], None], Wire], Tap]] = {}
         self.open: dict[Tap, None] = {}
+        self.asked: dict[str, Exchange] = {}
         self.gate: Holder | None = None
         self.logged = 0
         self._log: deque[Facts] = deque(maxlen=KEPT)
@@ -192,20 +198,27 @@ class Taps:
         first = max(0, since - (self.logged - len(self._log)))
         return list(islice(self._log, first, first + PAGE))
 
-    def see(self, link: Pair, piece: Piece) -> Trap | None:
-        """Log a piece, and return the trap that it sets off, if any."""
+    def see(self, link: Pair, piece: Piece, *, then_idle: bool = False) -> Trap | None:
+        """Log a piece, and return the trap that it sets off, if any. then_idle: as of Seen"""
         if piece.names:
             self.note(link, piece, piece.side)
+            self._log[-1]["then_idle"] = then_idle
+            if piece.side == "request":
+                self.asked[link[0]] = piece.exchange
             for armed in self.armed.values():
                 armed.follow(self._log[-1])
             for listener in [*self.listeners]:
                 listener(link, piece)
         if trap := self._spring(link, piece):
-            for entry in reversed(self._log):
-                if (entry["number"], entry["side"]) == (piece.exchange.number, piece.side):
-                    entry["fault"] = trap.kind
-                    break
+            self.amend(piece.exchange, piece.side, fault=trap.kind)
         return trap
+
+    def amend(self, exchange: Exchange, side: Side, **facts: object) -> None:
+        """Change the log's entry of a message."""
+        for entry in reversed(self._log):
+            if (entry["number"], entry["side"]) == (exchange.number, side):
+                entry.update(facts)
+                break
 
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
         """Return the trap that strikes after a message that gets no reply, if any. Only then is that moment logged."""
@@ -256,7 +269,7 @@ class Taps:
 class Tap:
     """The tap on one connection. Pieces wait in a queue for each direction, and leave it unless that is held.
 
-    Nothing passes after a fault has reset or silenced the connection.
+    Nothing passes after a fault has ended or silenced the connection.
     link: (caller, server). reset: resets the connection. wire: for faults that add or hold bytes
     opening: its first exchanges, which tell who has logged in. asked: its last request
     """
@@ -269,6 +282,7 @@ class Tap:
         self._held: dict[Side, bytes] = {}
         self._silencer: Trap | None = None
         self._late: _LateReply | None = None
+        self._after_reply: Fate | None = None
         self._watcher = None
         self.opening: list[Exchange] = []
         self.asked: Exchange | None = None
@@ -329,6 +343,9 @@ class Tap:
         """Note that the caller has closed the connection, or that it was reset."""
         gate, self._has_ended = self._gate, True
         self._taps.open.pop(self, None)
+        if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
+            # The caller did nothing else between the reply and the end, so the connection was never idle.
+            self._taps.amend(self.asked, "reply", then_idle=False)
         if gate:
             gate.leave(self)
             self.go_on()
@@ -343,6 +360,8 @@ class Tap:
         while waiting and not fate and not self._is_hit and not (gate and gate.holds(waiting[0])):
             data, fate = self._pass(waiting.popleft())
             passed.append(data)
+        if self._after_reply and self._watcher and side == "reply" and not (fate or waiting):
+            fate = None if self._watcher.is_within_reply else self._after_reply
         self._is_hit |= fate not in (None, "hold")
         if gate and self._is_hit:
             gate.leave(self)
@@ -352,7 +371,8 @@ class Tap:
         is_request = piece.side == "request" and piece.names
         if is_request and self._late and not piece.exchange.one_way:
             self._late.deliver(gave_up=True)
-        if trap := self._taps.see(self._link, piece):
+        then_idle = piece.side == "reply" and piece.exchange is self.asked
+        if trap := self._taps.see(self._link, piece, then_idle=then_idle):
             return self._strike(trap, piece)
         if is_request and piece.exchange.one_way:
             return self._forward(piece), "part" if self._taps.see_sent(self._link, piece) else None
@@ -362,6 +382,8 @@ class Tap:
         assert self._watcher
         if trap.kind == "error-reply":
             self._watcher.give_error(piece)
+        if trap.kind in ("error-reply", *WHEN_IDLE):
+            self._after_reply = WHEN_IDLE.get(trap.kind, self._after_reply)
             return self._forward(piece), None
         if trap.kind == "late-reply":
             if self._has_ended:
@@ -374,6 +396,8 @@ class Tap:
         if trap.kind == "hang":
             self._silencer, trap.is_silent = trap, not self._has_ended
             return b"", "hang"
+        if trap.kind in ("close", *KILLS):  # the kernel closes the sockets of a killed process
+            return b"", "close"
         rest = [piece, *self._waiting[piece.side]] if trap.kind == "reset" else []
         return b"".join(map(self._forward, rest)), "reset"
 

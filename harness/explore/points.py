@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 
 from crosswind.clusters.disks.points import is_point
 from crosswind.clusters.machine.addresses import Pair
-from crosswind.clusters.proxies.taps import ALSO_BEFORE, SENT
+from crosswind.clusters.proxies.taps import ALSO_BEFORE, SENT, WHEN_IDLE
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.harness.scripted.at_exchange import ADVERTISE
@@ -35,7 +35,7 @@ _UNNAMED = {"tls": "is encrypted", "unknown": "is in no protocol that Crosswind 
 ALL = "all"
 # {fault: the sides of an exchange at which it can strike}
 AT_SIDES = {it: ("request", side) if it in ALSO_BEFORE else (side,) for it, side in AT_EXCHANGE.items()}
-_ROUTINE = "a handshake, a health check or a step that a later exchange carries out"
+_ROUTINE = "a routine exchange, such as a handshake or BEGIN, is tried once for each name and link"
 _SAME_ATTEMPT = "it repeats a poll that changed nothing, or an attempt that failed"
 _SHIFTS = "different exchanges have this name, and their number varies, so the faults may have missed one"
 
@@ -114,7 +114,10 @@ class Selection:
         first_run: the run that came before the others on their cluster
         """
         points, fitted, taken = [], set(), Counter[tuple[str, str, Name, bool]]()
-        for series in _series(runs, first_run, self._repeats):
+        entered: set[tuple[str, Name]] = set()
+        # Faults at handshakes alone must not make a pass.
+        has_work = any(not message.routine for run in (first_run, *runs) for message in run)
+        for series in _series(runs, first_run, self._repeats) if has_work else ():
             source, target, side, label = series.name
             faults = [it for it in self._faults if side in self._sides[it]]
             for nth, fault in itertools.product(series.numbers, faults):
@@ -125,10 +128,12 @@ class Selection:
                     key = fault, moment, series.name, series.first_run
                     if point == self._single:
                         continue
-                    if reason := _ROUTINE if series.routine else _why_needless(fault, message, immortal):
+                    is_again = series.routine and (fault, series.name) in entered
+                    if reason := _ROUTINE if is_again else _why_needless(fault, message, immortal):
                         account.leave_out(FAULTS, point, reason, Effect.NONE)
                         continue
                     fitted.add(fault)
+                    entered.add((fault, series.name))
                     if reason := self._why_not(point, message, taken[key]):
                         account.leave_out(FAULTS, point, reason)
                     else:
@@ -140,9 +145,9 @@ class Selection:
                 account.leave_out(
                     FAULTS, f"{fault} {place}, its repeats", SAME_POLL, Effect.NONE, series.repeats
                 )
-            if series.shifts and any(taken[fault, label, series.name, series.first_run] for fault in faults):
+            is_tried = any(taken[fault, label, series.name, series.first_run] for fault in faults)
+            if series.shifts and is_tried and not series.routine:
                 account.leave_out(BLIND_SPOTS, place, _SHIFTS)
-        has_work = any(not message.routine for run in (first_run, *runs) for message in run)
         if self._single and (has_work or not self._on_disk):
             account.add(PAIRS if self._single.then else FAULTS, self._single)
             return [self._single]
@@ -168,7 +173,9 @@ class Selection:
                 for moment in _moments(fault, message) if message.side in self._sides[fault] else ():
                     second = Point(fault, message.source, message.target, moment, nth, regular=False)
                     pair, key = replace(first, regular=False, then=second), (fault, second.link, moment)
-                    if (
+                    if message.routine and seen[key]:
+                        account.leave_out(PAIRS, pair, _ROUTINE, Effect.NONE)
+                    elif (
                         reason := _SAME_ATTEMPT
                         if message.is_repeat
                         else _why_needless(fault, message, immortal)
@@ -226,15 +233,22 @@ def _moments(fault: str, message: Message) -> list[str]:
 
 def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> str:
     """Return why a fault does not apply to a message, if it does not."""
-    if fault == "crash" and message.source in immortal:
-        return "the caller is no role that can be killed"
-    if fault == "restart" and message.target in immortal:
-        return "the server is no role that can be killed"
-    if fault == "late-reply" and message.one_way:
-        return "the caller does not wait for a pushed message"
-    if fault == "error-reply" and not (message.error or message.problem):
-        return "a real server or gateway gives no passing error here"
-    return ""
+    match fault:
+        case "crash" if message.source in immortal:
+            reason = "the caller is no role that can be killed"
+        case "crash" if message.routine:
+            reason = "a routine exchange leaves nothing behind, so this equals a crash at the next exchange"
+        case "restart" if message.target in immortal:
+            reason = "the server is no role that can be killed"
+        case "late-reply" if message.one_way:
+            reason = "the caller does not wait for a pushed message"
+        case "error-reply" if not (message.error or message.problem):
+            reason = "a real server or gateway gives no passing error here"
+        case _ if fault in WHEN_IDLE and not message.then_idle:
+            reason = "the connection is not idle then: a request is in flight, or the connection ends next"
+        case _:
+            reason = ""
+    return reason
 
 
 def _pattern(name: str, text: str) -> re.Pattern[str]:
@@ -276,7 +290,8 @@ def _series(
         if len(counts) > 1 and min(counts):  # their number depends on timing, and not on the first run
             seen.append(first.pop(name, []))
         most = max(map(len, seen))
-        routine, regular = name not in work, min(counts) > 0
+        # Pools and timers decide when a routine exchange occurs, so no run owes one.
+        routine, regular = name not in work, name in work and min(counts) > 0
         if len(counts) == 1:
             numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried)})
             yield _Series(name, _merged(seen), numbers, False, most - len(numbers), routine, regular)
@@ -307,9 +322,12 @@ def _worth_trying(run: Sequence[Message], most_tried: int) -> Iterator[int]:
 
 
 def _merged(runs: Sequence[Sequence[Message]]) -> list[Message]:
-    """Return a message for each place in the longest run; one that has a passing error, if any run's has."""
+    """Return a message for each place in the longest run; it allows each fault that any run's does."""
     places = ([it for it in place if it] for place in itertools.zip_longest(*runs))
-    return [max(place, key=lambda it: bool(it.error)) for place in places]
+    return [
+        replace(max(place, key=lambda it: bool(it.error)), then_idle=any(it.then_idle for it in place))
+        for place in places
+    ]
 
 
 def _by_name(run: Sequence[Message]) -> dict[Name, list[Message]]:

@@ -61,6 +61,7 @@ class Traffic:
                 it.one_way,
                 it.error,
                 it.problem,
+                it.then_idle,
             )
             for it in records
         ]

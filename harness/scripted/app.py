@@ -285,13 +285,13 @@ class App:
     ) -> Block:
         """Return a fault as a block, whose end raises NoEffect unless the fault is proven.
 
-        kind: lose-request, lose-reply, hang, crash, restart, late-reply or error-reply, which hit one exchange of a
-              caller (source) with a server (target); a value of --nemesis, at some nodes or between two ends;
-              or a fault of your own
+        kind: lose-request, lose-reply, close, close-idle, reset-idle, hang, crash, restart, late-reply or error-reply,
+              which hit one exchange of a caller (source) with a server (target); a value of --nemesis, at some nodes
+              or between two ends; or a fault of your own
         at:   a text in the exchange or in its name. exact: its whole name. nth: which of those that match
         distinct: whether `nth` skips the repeats of a poll that changed nothing
         wait_s:  how long the end of the block waits for that exchange
-        before:  whether crash, restart or error-reply strikes at the request, so that the server does not act
+        before:  whether close, crash, restart or error-reply strikes at the request, so that the server does not act
         after:   another fault on one exchange. Exchanges count only once that has hit
         late_s:  how long late-reply waits for the caller to give up
         options: those of the nemesis' steps, `mode` for their target, and `one_way` for links

@@ -37,6 +37,7 @@ class Seen:
     content:  a hash of the request, and of the reply if it is harmless
     one_way: whether it is a request that gets no reply, or a message that the server pushed
     error: the passing error that `error-reply` can give here. problem: why the traffic has no names, or no error
+    then_idle: whether this is a reply after which the connection stayed open, with no request in flight
     """
 
     index: int
@@ -54,6 +55,7 @@ class Seen:
     one_way: bool = False
     error: str = ""
     problem: str = ""
+    then_idle: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,9 @@ _BEFORE, _AFTER, _REPEATS = 40, 12, 3
 _EFFECTS = {
     "lose-request": "request lost",
     "lose-reply": "reply lost",
+    "close": "closed instead",
+    "close-idle": "arrives, then closed",
+    "reset-idle": "arrives, then reset",
     "hang": "reply never arrives",
     "crash": "caller killed",
     "restart": "server killed",
@@ -140,14 +143,15 @@ def _arrow(message: Message, lanes: dict[str, int], y: int, asked: bool) -> Mark
             class_="label",
         ),
     ]
+    is_cut = message.fault is not None and not message.fault.endswith("-idle")
     if message.fault:
-        end -= 24 * sign
+        end -= 24 * sign * is_cut
         parts.insert(0, element("rect", x=0, y=y - 20, width="100%", height=_ROW, rx=4))
         effect = _EFFECTS.get(message.fault, message.fault)
         parts.append(element("text", effect, x=max(lanes.values()) + 12, y=y - 1))
     tip = (
         f"M{end - 5} {y - 5}l10 10m0-10l-10 10"
-        if message.fault
+        if is_cut
         else f"M{end - 7 * sign} {y - 4}L{end} {y}l{-7 * sign} 4"
     )
     if message.side not in ("end", "sent"):

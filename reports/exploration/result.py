@@ -75,7 +75,12 @@ class Point:
     @property
     def before(self) -> bool:
         """Tell whether a fault that usually strikes at the reply strikes at the request."""
-        return self.fault in ("crash", "restart", "error-reply") and " -> " not in self.label
+        return self.fault in ("close", "crash", "restart", "error-reply") and " -> " not in self.label
+
+    @property
+    def is_idle(self) -> bool:
+        """Tell whether the fault breaks an idle connection, which the caller may notice only in its next run."""
+        return self.fault.endswith("-idle")
 
     @property
     def exchange(self) -> str:
@@ -122,6 +127,8 @@ class Message:
     error: str = ""
     # Why the traffic has no names, or the message no passing error, if the protocol is not the reason.
     problem: str = ""
+    # Whether it is a reply after which the connection stayed open, with no request in flight.
+    then_idle: bool = False
 
 
 @dataclass(slots=True)

@@ -32,6 +32,7 @@ class Stream:
     def __init__(self, side: Side) -> None:
         self.side: Side = side
         self.exchange = Exchange("unknown")
+        self.is_within_message = False
         self._begun_at = -1
         self._data, self._start, self._position = b"", 0, 0
         self._pieces: list[Piece] = []
@@ -74,12 +75,14 @@ class Stream:
 
     def rewind(self) -> None:
         """Go back to the end of the last piece, for another parser."""
-        self._position = self._start
+        self._position, self.is_within_message = self._start, False
 
     def begin(self, protocol: str) -> Parsing[Exchange]:
         """End the last message, wait for the next, and return a new exchange for it."""
         self.cut()
+        self.is_within_message = False
         yield from self.peek(1)
+        self.is_within_message = True
         if self._begun_at == self._position:
             raise RuntimeError("a parser began two messages without reading a byte")
         self._begun_at, self.exchange = self._position, Exchange(protocol)

@@ -51,6 +51,11 @@ class Watcher:
         """Cut bytes from the server into pieces. Joined, the pieces are these bytes."""
         return self._watch(self._replies, data)
 
+    @property
+    def is_within_reply(self) -> bool:
+        """Tell whether the server has sent only a part of its last message."""
+        return self._replies.is_within_message
+
     def give_error(self, piece: Piece) -> None:
         """Give the caller `piece.error`. It takes effect through `forward`, from this piece on."""
         assert piece.error

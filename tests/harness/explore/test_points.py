@@ -24,7 +24,9 @@ def run_of(*steps):
             entry = {"source": caller, "side": side, "number": number, "content": hash((command, side))}
             is_repeat = polls.is_repeat(entry | {"harmless": name in POLLS, "routine": name == "PING"})
             shown = (label, number, "redis", name == "PING", None, is_repeat, entry["content"])
-            messages.append(Message(0, caller, "db", side, *shown, error="LOADING"))
+            messages.append(
+                Message(0, caller, "db", side, *shown, error="LOADING", then_idle=side == "reply")
+            )
     return messages
 
 
