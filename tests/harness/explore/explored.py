@@ -12,7 +12,8 @@ from pathlib import Path
 def connect(address, **options):
     import redis
 
-    return redis.from_url(f"redis://{address}", **options)
+    # Without a handshake, whose faults would add the same trials to every test.
+    return redis.from_url(f"redis://{address}", protocol=2, driver_info=None, **options)
 
 
 def rounds(pause_s=0.0):
