@@ -1,0 +1,126 @@
+"""Explores a program, and compares the outcomes that it had with those of the interpreter."""
+
+import contextlib
+import functools
+import io
+import multiprocessing
+import tempfile
+import warnings
+from collections import Counter
+from concurrent.futures import ProcessPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+
+import crosswind
+from tests.truth import interpreter
+from tests.truth.client import Request
+from tests.truth.programs import Program, family, generate
+from tests.truth.scenario import Scenario, roles
+from tests.truth.wires import SCHEMA, PostgresWire
+
+MOST_SHOWN = 4
+
+
+@contextlib.contextmanager
+def shared_servers():
+    """Yield {server: its address}."""
+    redis, postgres = crosswind.Redis("--appendonly", "no"), crosswind.Postgres(fsync="off")
+    with crosswind.start(redis=redis, postgres=postgres) as app:
+        addresses = {name: str(app.address(name, direct=True)) for name in app.names}
+        with contextlib.closing(PostgresWire(addresses["postgres"])) as wire:
+            wire.connect()
+            wire.send(Request("hello"))
+            wire.call(SCHEMA)
+        yield addresses
+
+
+@dataclass
+class Comparison:
+    """required, reached: outcomes. impossible: those reached that nothing real gives. alarm: why explore raised"""
+
+    name: str
+    program: Program
+    required: set
+    reached: set
+    impossible: set
+    gaps: list
+    alarm: str
+    trials: int
+    seconds: float
+
+    @property
+    def problems(self):
+        """Return {kind of disagreement: its examples}. Only a program with an excuse may be incomplete."""
+        is_excused = bool(self.gaps and self.program.excuse)
+        problems = {
+            "false alarm": [self.alarm] * bool(self.alarm),
+            "impossible outcomes": sorted(self.impossible),
+            "missed outcomes": [] if is_excused else sorted(self.required - self.reached, key=len),
+            "incomplete without need": [] if is_excused else self.gaps,
+        }
+        return {kind: examples for kind, examples in problems.items() if examples}
+
+    def __str__(self):
+        said = "incomplete" if self.gaps else "complete"
+        lines = [
+            f"{self.name}: {said}, {self.trials} trials, {len(self.required)} outcomes",
+            str(self.program),
+        ]
+        for kind, examples in self.problems.items():
+            lines += [f"{kind} ({len(examples)}):", *(f"  {it}" for it in examples[:MOST_SHOWN])]
+        return "\n".join(lines)
+
+
+def explored(program, servers, bug=None, **options):
+    """Return the result of `explore`, the text of its error, and the outcomes of all its runs."""
+    faults = ["race"] * bool(program.switches) + [*program.faults]
+    options |= {"switches": program.switches} if program.switches else {"depth": program.depth}
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        contextlib.chdir(directory),
+        contextlib.closing(Scenario(program, Path(directory, "outcomes"), bug)) as scenario,
+        contextlib.redirect_stdout(io.StringIO()),
+        warnings.catch_warnings(action="ignore", category=crosswind.IncompleteExploration),
+    ):
+        Path("outcomes").touch()
+        system, alarm = roles(program, servers[program.server]), ""
+        try:
+            result = crosswind.explore(system, scenario, faults, watch_s=0.02, budget_s=600, **options)
+        except crosswind.ExplorationFailed as error:
+            result, alarm = error.result, str(error)
+        return result, alarm, {*Path("outcomes").read_text().splitlines()}
+
+
+def compare(program, servers, name="", **options):
+    """options: for `explore`"""
+    required = interpreter.required(program)
+    result, alarm, reached = explored(program, servers, **options)
+    impossible = reached - required and reached - interpreter.possible(program)
+    gaps = [] if result.complete else result.gaps or ["the result names no gap"]
+    return Comparison(
+        name, program, required, reached, impossible, gaps, alarm, len(result.trials), result.seconds
+    )
+
+
+def compare_seed(seed, servers, **options):
+    return compare(generate(seed), servers, f"seed {seed} ({family(seed).__name__})", **options)
+
+
+def compare_seeds(seeds, servers, processes, **options):
+    """Yield a comparison for each seed. Explorations mostly wait, so more processes than cores are of use."""
+    with ProcessPoolExecutor(processes, multiprocessing.get_context("spawn")) as pool:
+        yield from pool.map(functools.partial(compare_seed, servers=servers, **options), seeds)
+
+
+def summary(comparisons):
+    required = sum(len(it.required) for it in comparisons)
+    reached = sum(len(it.required & it.reached) for it in comparisons)
+    incomplete = Counter(it.program.excuse or "no excuse" for it in comparisons if it.gaps)
+    return "\n".join(
+        [
+            f"{sum(not it.problems for it in comparisons)} of {len(comparisons)} programs agree",
+            f"{sum(it.trials for it in comparisons)} trials reached {reached} of {required} required outcomes",
+            f"{incomplete.total()} explorations were incomplete",
+            *(f"  {count}: {why}" for why, count in incomplete.most_common()),
+        ]
+    )

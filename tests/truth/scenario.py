@@ -1,0 +1,168 @@
+"""Runs a program on real servers, as the scenario of an exploration."""
+
+import contextlib
+import functools
+import socket
+import time
+import weakref
+from pathlib import Path
+
+import crosswind
+from tests.truth.client import Broken, Client, Request, functions, outcome
+from tests.truth.wires import PAUSE_S, WIRES
+
+
+def roles(program, address):
+    """Return the system. address: of the shared server, which a program that restarts it cannot use"""
+    system = {"db": crosswind.Redis() if "restart" in program.faults else crosswind.External(address)}
+    if program.trigger:
+        is_service = program.trigger == "call"
+        trigger, block_s = "{listen}" if is_service else program.trigger, "0" if program.switches else "0.01"
+        arguments = [program.server, "{db}", program.source, "yes" * program.greets, trigger, block_s]
+        system["worker"] = crosswind.Program(
+            ["{python}", "-S", "-m", "tests.truth.worker", *arguments],
+            env={"PYTHONPATH": str(Path(__file__).parents[2])},
+            **{"port": 8000} if is_service else {"ready": "ready"},
+        )
+    return system
+
+
+class Scenario:
+    """Appends the outcome of each run to a file, since runs may be in several processes.
+
+    bug: an outcome at which the scenario fails. Without one, it never does, so that the search goes on
+    """
+
+    def __init__(self, program, path, bug=None):
+        self._program, self._path, self._bug = program, path, bug
+        self._processes = weakref.WeakKeyDictionary()
+
+    def __call__(self, app, key):
+        if app not in self._processes:
+            self._processes[app] = Process(self._program, app)
+        outcomes = self._processes[app].run(app, key)
+        with self._path.open("a") as file:
+            file.write("".join(f"{it}\n" for it in outcomes))
+        assert self._bug not in outcomes, "the bug"
+
+    def close(self):
+        for process in self._processes.values():
+            process.close()
+
+
+class Process:
+    """The state of a program that lasts from run to run on one cluster: its memory and its connections."""
+
+    def __init__(self, program, app):
+        self.program, self.app, self.memory = program, weakref.proxy(app), 0
+        self._functions, self._runs, self._heard = functions(program.source), 0, 0
+        self._reports = Path(app.directory, "reports")
+        queue, wire = str(self._reports.parent.resolve()), WIRES[program.server]
+        is_withheld = self._is_withheld if {"hang", "late-reply"} & {*program.faults} else None
+        self._direct = wire(str(app.address("db", direct=True)), queue)
+        self._wires = {
+            name: _Local(self, wire(str(app.address("db")), queue, is_withheld))
+            for name in self._functions.keys() - {"worker"}
+        }
+        self._clients = {name: Client(it, greets=program.greets) for name, it in self._wires.items()}
+        self._connect_directly()
+
+    def close(self):
+        for it in (self._direct, *self._wires.values()):
+            it.close()
+
+    def run(self, app, key):
+        """Return the outcomes of one run."""
+        self._runs += 1
+        main, *later = self.program.parts
+        is_due = later and self._runs % self.program.period == 0
+        return [self._part(app, names, key + names[0]) for names in [main, *later * bool(is_due)]]
+
+    def _part(self, app, names, run):
+        program, actors = self.program, [it for it in names if it != "worker"]
+        self.await_server()
+        for wire in (self._direct, *(self._wires[it].real for it in actors)):
+            wire.run = run
+        self._direct.prepare()
+        if program.trigger == "watch":
+            self._direct.call(f"HSETNX {self._direct.queue} job none")
+        self.memory = kept = 0 if program.switches else self.memory
+        for name in actors:
+            while program.pools and name != "later" and not self._clients[name].is_open:
+                with contextlib.suppress(Broken):
+                    self._clients[name].open()
+        calls = [functools.partial(self._call, it) for it in actors]
+        logs = dict(
+            zip(actors, app.together(*calls) if program.switches else [it() for it in calls], strict=True)
+        )
+        if "worker" in names:
+            logs["worker"] = self._await_worker(run)
+        self.await_server()
+        return outcome(kept, logs, self._direct.cells(), self.memory)
+
+    def _call(self, name):
+        log = self._clients[name].run(self._functions[name])
+        if not self.program.pools or name == "later":
+            self._clients[name].close()
+        return log
+
+    def _await_worker(self, run):
+        """Return the worker's log, or None if it has taken the job, and is idle again without a report."""
+        if not self.program.switches:
+            self._direct.send(Request("submit"))
+        taken_at = None
+        while True:
+            if taken_at is None and self.program.faults and not self._direct.has_jobs():
+                taken_at = len(self._reports.read_text())
+            text = self._reports.read_text() if self._reports.exists() else ""
+            if log := text.partition(f"{run} ")[2].partition("\n")[0]:
+                return log
+            if taken_at is not None and "idle" in text[taken_at:]:
+                return None
+            time.sleep(PAUSE_S)
+
+    def _connect_directly(self):
+        self._direct.close()
+        self._direct.connect()
+        assert self._direct.send(Request("hello")) == 1
+
+    def await_server(self):
+        """Wait until a server that was killed has started again, and has loaded its data."""
+        while "restart" in self.program.faults and self._direct.send(Request("clear", "nothing")) != 0:
+            time.sleep(PAUSE_S)
+            with contextlib.suppress(OSError, AssertionError):
+                self._connect_directly()
+
+    def _is_withheld(self):
+        new = self.app.exchanges(self._heard)
+        self._heard = new[-1].index + 1 if new else self._heard
+        return bool(new) and new[-1].fault in ("hang", "late-reply")
+
+
+class _Local:
+    """A wire that answers the requests that do not go to the server, and passes on the others."""
+
+    def __init__(self, process, real):
+        self._process, self.real, self.close, self.pause = process, real, real.close, real.pause
+
+    def connect(self):
+        self._process.await_server()
+        self.real.connect()
+
+    def send(self, request):
+        process = self._process
+        if request.verb in ("keep", "kept"):
+            process.memory = request.value if request.verb == "keep" else process.memory
+            return process.memory
+        if request.verb == "look":
+            process.app.exchanges(
+                1 << 30
+            )  # once the proxies answer, they have done what follows their last reply
+            return self.real.is_dead()
+        if request.verb == "submit" and process.program.trigger == "call":
+            address = process.app.address("worker")
+            with socket.create_connection((address.host, address.port)) as service:
+                service.sendall(f"POST /jobs HTTP/1.1\r\nHost: a\r\nRun: {self.real.run}\r\n\r\n".encode())
+                return int(bool(service.recv(1000)))
+        is_post = request.verb == "submit" and process.program.trigger == "watch"
+        return self.real.send(Request("post") if is_post else request)

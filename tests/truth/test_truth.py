@@ -1,0 +1,51 @@
+"""`explore` reaches every outcome of a generated program that the interpreter lists, and no other."""
+
+import pytest
+
+from tests.truth import interpreter
+from tests.truth.compare import compare_seed, compare_seeds, shared_servers, summary
+from tests.truth.programs import Program
+
+
+@pytest.fixture(scope="module")
+def servers():
+    with shared_servers() as addresses:
+        yield addresses
+
+
+def data(outcomes):
+    return {it.rpartition(" | ")[2] for it in outcomes}
+
+
+def test_the_interpreter_knows_what_a_retry_does():
+    source = "def A(db):\n    try:\n        db.add('x', 1)\n    except Reset:\n        db.add('x', 1)\n"
+    assert data(interpreter.required(Program(source, faults=("lose-request",)))) == {"x=1"}
+    assert data(interpreter.required(Program(source, faults=("lose-reply",)))) == {"x=1", "x=2"}
+    assert data(interpreter.required(Program(source, faults=("close",)))) == {"x=1", "no data"}
+    assert data(interpreter.required(Program(source, faults=("lose-request",), depth=2))) == {
+        "x=1",
+        "no data",
+    }
+
+
+@pytest.mark.parametrize(("read", "totals"), [("get", {"x=1", "x=2"}), ("get_for_update", {"x=2"})])
+def test_the_interpreter_knows_a_lost_update(read, totals):
+    body = f"(db):\n    with db.transaction():\n        db.set('x', db.{read}('x') + 1)\n"
+    program = Program(f"def A{body}def B{body}", "postgres", switches=1)
+    assert data(interpreter.required(program)) == data(interpreter.possible(program)) == totals
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(14))
+def test_a_program_of_each_family(servers, seed):
+    comparison = compare_seed(seed, servers)
+    assert not comparison.problems, str(comparison)
+
+
+@pytest.mark.long
+def test_300_programs(servers):
+    comparisons = list(compare_seeds(range(300), servers, processes=4))
+    print(summary(comparisons))
+    if disagreements := [str(it) for it in comparisons if it.problems]:
+        pytest.fail("\n\n".join([summary(comparisons), *disagreements]), pytrace=False)
+    assert sum(bool(it.gaps) for it in comparisons) <= 20
