@@ -24,6 +24,7 @@ from crosswind.harness.explore.spelling import spell
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.diagram import diagram
 from crosswind.reports.exploration.result import Message, Outcome, Trial
+from tests.harness.explore.explored import connect
 
 
 def real(test):
@@ -43,7 +44,7 @@ def in_own_directory(tmp_path, monkeypatch):
 
 
 def ask(app, *command, direct=False):
-    with redis.from_url(f"redis://{app.address('db', direct=direct)}", socket_timeout=None) as db:
+    with connect(app.address("db", direct=direct), socket_timeout=None) as db:
         return db.execute_command(*command)
 
 
@@ -94,7 +95,7 @@ def test_a_failure_is_blamed_reported_and_repeated(monkeypatch):
 @real
 def test_a_correct_async_scenario_passes_inside_an_event_loop():
     async def visit_once(app, key):
-        async with redis.asyncio.from_url(f"redis://{app.address('db')}") as db:
+        async with redis.asyncio.from_url(f"redis://{app.address('db')}", protocol=2, driver_info=None) as db:
             try:
                 await db.sadd(key, "visit")
             except redis.ConnectionError:

@@ -7,7 +7,6 @@ import threading
 import warnings
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -19,10 +18,11 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, runner
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import PAIRS
+from tests.harness.explore import explored as programs
 
 pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
 QUICK = {"recover_s": 3, "repeats": 1}
-PROGRAMS = str(Path(__file__).with_name("explored.py"))
+PROGRAMS = programs.__file__
 
 
 @pytest.fixture(autouse=True)
@@ -73,7 +73,7 @@ def check_twins(make, scenario, faults, line, error, **options):
 
 
 def connect(app, *, direct=False):
-    return redis.from_url(f"redis://{app.address('db', direct=direct)}")
+    return programs.connect(app.address("db", direct=direct))
 
 
 def order(app, key):
@@ -265,7 +265,7 @@ def test_a_service_that_freezes_for_every_client():
 def test_a_correct_service_passes_all_faults():
     result = explored(service(True), visit, "all")
     assert result.validity.value == "yes", text.summary(result)
-    assert len({it.point.fault for it in result.trials if it.hit}) == 7
+    assert len({it.point.fault for it in result.trials if it.hit}) == 10
     assert {it.outcome for it in result.trials if it.point.source == "client"} == {"client error"}
 
 
