@@ -218,7 +218,8 @@ class Interpreter:
         elif request.verb == "kept":
             yield state.answered(place, state.memory)
         elif request.verb == "look":
-            yield state.answered(place, 0)
+            # A break after the look meets the request in flight, as `close` and `lose-request` do.
+            yield state.with_actor(place, idle_after="optional").answered(place, 0)
             for fault in {*IDLE} & {*self._program.faults}:
                 if broken := self._spend(state, place, fault, ""):
                     yield self._disconnect(broken, place).answered(place, 1)
