@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from typing import Protocol
 
 from crosswind.clusters.container.engine import Condition, Engine
 from crosswind.clusters.errors import ClusterError
@@ -17,6 +18,14 @@ STOPPED_WITHIN_S = 10
 LOOK_S = 2.0
 
 
+class NodeDisks(Protocol):
+    """The disks that faults can harm, which change what the exit of a container means (disks/of_nodes.py)."""
+
+    def excuses(self, node: str) -> bool: ...
+
+    def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None: ...
+
+
 class Containers:
     """The containers of one cluster.
 
@@ -25,6 +34,7 @@ class Containers:
     ending(site):             called when a container is about to end, or has ended
     damaged():                returns the sites that may end by themselves
 
+    disks:  set by a cluster whose nodes are on disks of their own
     starts: {site: number of starts}
     exits:  {"node", "time_ns", "code", "why"} of containers that ended although nothing had asked them to
     """
@@ -38,6 +48,7 @@ class Containers:
         damaged: Callable[[], set[str]] = set,
     ) -> None:
         self._damaged = damaged
+        self.disks: NodeDisks | None = None
         self.starts: dict[str, int] = {}
         self.exits: list[Facts] = []
         self._engine = engine
@@ -86,12 +97,13 @@ class Containers:
             if condition.runs or self._up.get(site) != pid:  # a fault may have ended it just now
                 continue
             await self._leave(site)
-            if site in self._damaged():
+            if site in self._damaged() or (self.disks and self.disks.excuses(site)):
                 continue
             code = condition.exit_code
             try:
                 logs = await self._engine.logs(self._container(site))
-                trouble = host.reason(logs, code) or host.told_to_end(code)
+                trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
+                trouble = trouble or host.told_to_end(code)
             except ClusterError:
                 trouble = "another process removed its container"
             if trouble is None:

@@ -14,7 +14,7 @@ from typing import Any
 from crosswind.clusters.disks.disk import Disk, check
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
-from crosswind.clusters.machine.host import KILLED, SIGKILL
+from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reason
 
 # How long a node that starts from files with a flipped bit may take to answer, or to refuse them.
 STARTED_WITHIN_S = 15.0
@@ -164,6 +164,13 @@ class Disks:
         """Return whether the node may end by itself, since its disk fails, is full, has changed its data or is gone."""
         is_gone = node in self._disks and self._disks[node].exit_code() is not None
         return is_gone or node in self._failing or node in self.damaged
+
+    def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None:
+        """Return why this host is to blame for the exit of a node with these logs, if it is."""
+        if node not in self.filled:
+            return reason(logs, code)
+        # The logs cannot tell the fault from a host that is really full, so look at the host's disk.
+        return disk_trouble(self._disks[node].path.parent) or reason(logs, code, was_filled=True)
 
     def expect_all(self) -> None:
         """Raise ClusterError if something else than a fault has ended a disk."""

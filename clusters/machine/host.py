@@ -68,9 +68,17 @@ def accept(listener: socket.socket) -> socket.socket | None:
         return None
 
 
-def trouble(directory: Path, code: int) -> str | None:
+def trouble(directory: Path, code: int, *, was_filled: bool = False) -> str | None:
     """Return why a process with its data and logs in this directory ended with this code, if the system under test
-    is not the reason: a full or read-only disk, too few file descriptors, or a kill from outside."""
+    is not the reason: a full or read-only disk, too few file descriptors, or a kill from outside.
+
+    was_filled: as in `reason`
+    """
+    return disk_trouble(directory) or reason(output(directory), code, was_filled=was_filled)
+
+
+def disk_trouble(directory: Path) -> str | None:
+    """Return why this host's disk cannot take further files in a directory, if it cannot."""
     try:
         disk = os.statvfs(directory)
     except OSError as error:
@@ -81,7 +89,7 @@ def trouble(directory: Path, code: int) -> str | None:
         return (
             f"the disk of {directory} is full; free some space, or set TMPDIR to a directory on another disk"
         )
-    return reason(output(directory), code)
+    return None
 
 
 def output(directory: Path) -> list[bytes]:
@@ -96,12 +104,15 @@ def last_line(logs: Sequence[bytes]) -> str:
     return next(filter(None, said), "").strip()[:200]
 
 
-def reason(logs: Sequence[bytes], code: int) -> str | None:
+def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str | None:
     """Return why a process with these logs ended with this code, if its last lines or the code show that the system
-    under test is not the reason."""
+    under test is not the reason.
+
+    was_filled: whether a fault has ever filled the node's own disk. Its logs may still tell of that
+    """
     said = b"".join(log[-4096:] for log in logs)
     for number, why in _TROUBLES.items():
-        if os.strerror(number).encode() in said:
+        if os.strerror(number).encode() in said and not (was_filled and number == errno.ENOSPC):
             return why
     return KILLED if code in SIGKILL else None
 

@@ -120,6 +120,7 @@ class DockerCluster(Observed, HasDisks):
         engine = await asyncio.to_thread(Engine)
         slot = slots.attach() if self._attach else await asyncio.to_thread(free_slot, engine)
         self._up = up = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
+        up.containers.disks = self._disks
         self.starts, self.exits = up.containers.starts, up.containers.exits
         try:
             await up.watch_host(own=not self._attach)

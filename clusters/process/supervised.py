@@ -58,8 +58,6 @@ class Supervised(HasDisks):
         if self._may_end(node):
             return
         trouble = self._blame(facts)
-        if trouble == host.DISK_FULL and self._disks and node in self._disks.filled:
-            trouble = None  # its log tells of an earlier fault
         if trouble is None and self._has_started:
             trouble = host.told_to_end(facts["code"])
         if trouble is None:
@@ -69,7 +67,8 @@ class Supervised(HasDisks):
 
     def _blame(self, facts: Facts) -> str | None:
         """Return why the node's machine is to blame for an exit, if it is."""
-        return host.trouble(self._data_dir / facts["node"], facts["code"])
+        was_filled = self._disks is not None and facts["node"] in self._disks.filled
+        return host.trouble(self._data_dir / facts["node"], facts["code"], was_filled=was_filled)
 
     def _may_end(self, node: str) -> bool:
         """Return whether a fault makes the node end by itself."""

@@ -57,6 +57,7 @@ class Agent(ProcessVerbs):
         self._exits: list[Facts] = []
         self._followed = {host.LAG: 0}  # {a file: how much of it was sent}
         self._disk: Disk | None = None
+        self._was_filled = False
         self._shaper: object = None
         self._greeters: list[asyncio.Server] = []
         self._callers: dict[str, str] = {}
@@ -92,7 +93,8 @@ class Agent(ProcessVerbs):
 
     def _note_exit(self, facts: Facts) -> None:
         if facts["node"] != "ticker":
-            self._exits.append(facts | {"trouble": host.trouble(self._work / facts["node"], facts["code"])})
+            trouble = host.trouble(self._work / facts["node"], facts["code"], was_filled=self._was_filled)
+            self._exits.append(facts | {"trouble": trouble})
             self._tell({"exit": facts["node"]})
 
     # What the machine has.
@@ -234,6 +236,7 @@ class Agent(ProcessVerbs):
     async def disk(self, do: str, arguments: Facts) -> Any:
         """Pass a command on to the disk (disks/daemon.py)."""
         assert self._disk is not None
+        self._was_filled |= do == "harm" and arguments["how"] == "full"
         return await self._disk.wait_for(do, **arguments)
 
     async def links(self, do: str, arguments: Facts) -> Any:

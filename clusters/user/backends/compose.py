@@ -119,7 +119,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         engine = await asyncio.to_thread(Engine)
         slot = await asyncio.to_thread(free_slot, engine)
         names: dict[str, str] = {}
-        containers = Containers(engine, names.__getitem__, self._started, _ending, self.damaged_nodes)
+        containers = Containers(engine, names.__getitem__, self._started, _ending)
+        containers.disks = self._disks
         self._up = up = _Project(engine, slot, containers, names)
         self.starts, self.exits = containers.starts, containers.exits
         try:

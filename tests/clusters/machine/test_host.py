@@ -44,6 +44,16 @@ def test_a_full_disk_a_low_limit_or_a_kill_is_not_the_systems_fault(
     assert found is None if said is None else said in str(found)
 
 
+def test_a_disk_that_a_fault_has_filled_hides_no_other_reason(tmp_path, monkeypatch):
+    (tmp_path / "stdout.log").touch()
+    (tmp_path / "stderr.log").write_text("No space left on device")
+    assert host.trouble(tmp_path, 1) == host.DISK_FULL
+    assert host.trouble(tmp_path, 1, was_filled=True) is None
+    assert host.trouble(tmp_path, -9, was_filled=True) == host.KILLED
+    monkeypatch.setattr(os, "statvfs", lambda path: SimpleNamespace(**FINE | {"f_bavail": 3}))
+    assert "is full; free some space" in host.trouble(tmp_path, 1, was_filled=True)
+
+
 def test_a_link_without_file_descriptors_is_not_the_systems_fault() -> None:
     listener = Mock(accept=Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
     with pytest.raises(SystemExit, match="too few file descriptors; raise the limit with `ulimit -n"):
