@@ -111,9 +111,9 @@ class Daemon:
         with self._server.lock:
             self._server.tree.follow()
 
-    def crash_states(self, most: int, seed: str) -> Choice:
+    def crash_states(self, most: int, seed: str, displace: bool = True) -> Choice:
         assert self._crashed
-        return self._crashed.choose(most, seed)
+        return self._crashed.choose(most, seed, displace=displace)
 
     def enter(self, state: list[Any]) -> None:
         """Put the disk into a crash state: no process may have a file open."""

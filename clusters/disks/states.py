@@ -5,13 +5,15 @@ A state is what was durable, plus some of the unsynced changes. Four rules keep 
 - The journal keeps its order. It holds names, sizes, extended attributes, and where a file's new blocks are.
 - The sectors of files reach the disk in any order, before or after the journal.
 - A sector is written whole, so it has all earlier writes to it.
-- A new block becomes part of its file only after the write that needed it has arrived there.
+- A new block reads as zeros until all of the write that needed it has arrived there. The file may have its new
+  length before that, since ext4 puts the length into the journal when it submits the write.
 """
 
 from __future__ import annotations
 
 import bisect
 import hashlib
+import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from random import Random
@@ -36,6 +38,8 @@ TEARS = {
 }
 # For each state that is asked for, so many are compared at most: comparing all would take quadratic time.
 _COMPARED = 5
+# States with zeros get one of so many places in a sample.
+_ZEROS_SHARE = 5
 # Comparing ends after so many sectors and changes, which take a few seconds. Further states count as distinct.
 _MOST_WORK = 1_000_000
 
@@ -47,6 +51,8 @@ class State(NamedTuple):
     journal:    the journal, before this position
     without:    but not this write, nor later writes to its sectors
     tear:       of the last write only this part (TEARS)
+    zeros:      the journal has the lengths of the missing appends too, so these read as zeros. `without` then
+                also stands for the later appends to its file
     """
 
     start: int = 0
@@ -54,6 +60,7 @@ class State(NamedTuple):
     journal: int = 0
     without: int | None = None
     tear: str = ""
+    zeros: bool = False
 
     def before(self, end: int) -> State:
         """Return this state without the changes from `end` on."""
@@ -82,16 +89,22 @@ class _File:
     held: set[int] = field(default_factory=set)
     unplaced: set[int] = field(default_factory=set)
     freed: int | None = None
+    # Whether all further appends are missing.
+    lacks_appends: bool = False
 
 
 @dataclass
 class _Outcome:
-    """A state's effect. arrived, missing: the positions of the changes that it has in part, and lacks in part"""
+    """A state's effect. arrived, missing: the positions of the changes that it has in part, and lacks in part
+
+    zeroed: those of the missing appends that have made their file longer
+    """
 
     steps: list[Step] = field(default_factory=list)
     files: dict[Content, _File] = field(default_factory=dict)
     arrived: list[int] = field(default_factory=list)
     missing: list[int] = field(default_factory=list)
+    zeroed: list[int] = field(default_factory=list)
 
 
 class Crashed:
@@ -116,8 +129,12 @@ class Crashed:
             it for it in changes if isinstance(it, Journaled) or it.content in self._owners
         ]
 
-    def choose(self, most: int, seed: str) -> Choice:
-        """Return the distinct states, the simplest first. Beyond `most`, the seed draws all but the first three."""
+    def choose(self, most: int, seed: str, *, displace: bool = True) -> Choice:
+        """Return the distinct states, the simplest first. Beyond `most`, the seed draws all but the first three.
+
+        displace: whether states with zeros take the places of others in a sample, or come on top. The others are
+            drawn as by the releases that had no such states, so their trial lines still reach the state that failed
+        """
         count = len(self.changes)
         everything, only_journal = State(0, count, count), State(0, 0, count)
         states = list(dict.fromkeys([NOTHING, everything, *self._states(), only_journal]))
@@ -129,17 +146,35 @@ class Crashed:
         ]
         favoured = set(lacks_one[: most * 2 // 3])
         order.sort(key=lambda it: (it > 0, states[it] not in (everything, only_journal), it not in favoured))
-        found: dict[bytes, int] = {}
-        equal = 0
+        first = len(states)
+        states += self._states_with_zeros()
+        with_zeros = list(range(first, len(states)))
+        Random(seed).shuffle(with_zeros)
+        with_zeros.sort(key=lambda it: it > first)
+
+        found: dict[bytes, list[int]] = {}
         work = count + sum(len(it.sectors) for it in self.changes if isinstance(it, Write))
-        for turn, position in enumerate(order[: most * _COMPARED]):
-            digest = self._digest(states[position]) if turn * work < _MOST_WORK else b"%d" % position
-            if digest in found:
-                equal += 1
-                found[digest] = min(found[digest], position)
-            elif len(found) < most:
-                found[digest] = position
-        return Choice([states[it] for it in sorted(found.values())], equal, len(states) - equal - len(found))
+        turns = itertools.count()
+
+        def draw(positions: list[int], places: int) -> int:
+            """Add so many distinct states at most, and return how many they were."""
+            had = len(found)
+            for position in positions[: places * _COMPARED]:
+                is_compared = next(turns) * work < _MOST_WORK
+                digest = self._digest(states[position]) if is_compared else b"%d" % position
+                if digest in found or len(found) < had + places:
+                    found.setdefault(digest, []).append(position)
+            return len(found) - had
+
+        usual = draw(order, most)
+        added = draw(with_zeros, max(most - usual, most // _ZEROS_SHARE))
+        groups = list(found.values())
+        if displace:
+            del groups[most - added : usual]
+        covered = sum(map(len, groups))
+        return Choice(
+            [states[it] for it in sorted(map(min, groups))], covered - len(groups), len(states) - covered
+        )
 
     def build(self, state: State) -> Tree:
         """Return a new tree in this state, with everything durable."""
@@ -170,7 +205,21 @@ class Crashed:
 
     def describe(self, state: State) -> str:
         """Return what is missing in a state, and which change has overtaken it."""
-        outcome, changes = self._outcome(state), self.changes
+        outcome = self._outcome(state)
+        return self._describe_zeros(outcome) if outcome.zeroed else self._describe_missing(state, outcome)
+
+    def _describe_zeros(self, outcome: _Outcome) -> str:
+        changes = self.changes
+        first, *others = outcome.zeroed
+        more = f" and {len(others):,} more" if others else ""
+        later = [it for it in outcome.arrived if it > first]
+        overtaken = f"; the later `{changes[later[-1]]}` had reached the disk" if later else ""
+        return (
+            f"`{changes[first]}`{more} left only zeros: the disk had the length, but not the bytes{overtaken}"
+        )
+
+    def _describe_missing(self, state: State, outcome: _Outcome) -> str:
+        changes = self.changes
         if not outcome.missing:
             return "all that was written had reached the disk" if changes else ""
         if not outcome.arrived:
@@ -218,6 +267,16 @@ class Crashed:
                 for tear in {TEARS[it](places): it for it in reversed(TEARS)}.values():
                     yield State(0, at + 1, at + 1, tear=tear)
 
+    def _states_with_zeros(self) -> Iterator[State]:
+        count = len(self.changes)
+        appends = [at for at, it in enumerate(self.changes) if isinstance(it, Write) and _appends(it)]
+        if appends:  # every file has its length, and no write has arrived
+            yield State(0, 0, count, zeros=True)
+        for at in appends:  # each prefix, and the length of the next append
+            yield State(0, at, at + 1, zeros=True)
+        for at in appends:  # all but the end of one file
+            yield State(0, count, count, without=at, zeros=True)
+
     def _outcome(self, state: State) -> _Outcome:
         outcome = _Outcome()
         for at, change in enumerate(self.changes):
@@ -231,6 +290,10 @@ class Crashed:
                     _resize(file, change.size_bytes, journaled=journaled)
                 else:
                     arrives, is_whole = _write(file, change, state, at)
+                    if state.zeros and journaled and _appends(change) and not is_whole:
+                        file.size_bytes = max(file.size_bytes, change.size_after)
+                        if change.sectors:
+                            outcome.zeroed.append(at)
             outcome.arrived += [at] * arrives
             outcome.missing += [at] * (not is_whole)
         return outcome
@@ -266,7 +329,11 @@ class Crashed:
 
 
 def _needs_journal(write: Write) -> bool:
-    return bool(write.new_pages) or write.size_after > write.size_before
+    return bool(write.new_pages) or _appends(write)
+
+
+def _appends(write: Write) -> bool:
+    return write.size_after > write.size_before
 
 
 def _resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
@@ -281,10 +348,12 @@ def _resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
 
 def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool]:
     """Put what the state has of a write into the file. Return whether that is anything, and whether it is all."""
-    journaled, is_kept = at < state.journal, state.start <= at < state.end and at != state.without
+    file.lacks_appends |= state.zeros and at == state.without
+    is_left_out = at == state.without or (file.lacks_appends and _appends(write))
+    journaled, is_kept = at < state.journal, state.start <= at < state.end and not is_left_out
     if journaled:
         file.size_bytes = max(file.size_bytes, write.size_follows)
-    if at == state.without:
+    if is_left_out:
         file.held.update(write.sectors)
     if not (journaled and is_kept):
         file.unplaced |= write.new_pages

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import deque
 
 from crosswind.clusters.disks import control
@@ -9,7 +10,7 @@ from crosswind.clusters.disks.disk import Disk
 from crosswind.clusters.disks.states import State
 from crosswind.harness.explore.disk.subject import Crash
 from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.result import STATES, Outcome, Point
+from crosswind.reports.exploration.result import STATES, TRIAL_VARIABLE, Outcome, Point
 
 _VARIES = "the program's unsynced changes differ from run to run"
 
@@ -18,6 +19,8 @@ class Search:
     """left: the states that are still to be tried. The first run that meets the fault lists them"""
 
     def __init__(self, point: Point, most: int, seed: int) -> None:
+        # A trial line must reach the state that failed, also if an earlier release has drawn it.
+        self._displace = not os.environ.get(TRIAL_VARIABLE)
         self.left: deque[State] = deque()
         self._point, self._most, self._seed = point, most, f"{seed}/{point}"
         self._unsynced: list[str] | None = None
@@ -27,7 +30,7 @@ class Search:
         """List the states, unless an earlier run has done so."""
         if self._unsynced is None:
             states, self._equal, self._others = control.ask(
-                disk.path, "crash_states", most=self._most, seed=self._seed
+                disk.path, "crash_states", most=self._most, seed=self._seed, displace=self._displace
             )
             self.left += (State(*state) for state in states)
             self._unsynced, self._chosen = crash.unsynced, len(states)

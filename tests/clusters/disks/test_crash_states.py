@@ -91,7 +91,9 @@ def test_every_state_is_possible_and_none_is_skipped(tmp_path, syncs):
         assert (choice.states[0], choice.others) == (NOTHING, 0)
         assert files(crashed.build(NOTHING)) == files(twin), seed
         assert found >= set(moments[-1:] if syncs else moments), seed
-        assert found >= {files(crashed.build(state)) for state in crashed._states()}, seed
+        assert found >= {
+            files(crashed.build(state)) for state in (*crashed._states(), *crashed._states_with_zeros())
+        }, seed
         for state in found:
             assert names(state) in map(names, moments), seed
             for _, number, _, data in state:
@@ -160,6 +162,34 @@ def test_an_append_has_gaps_only_of_whole_new_blocks(tmp_path):
     for data in found:
         assert len(set(data[:1500])) <= 1 and len(set(data[4096:8192])) <= 1
         assert data[:1] == b"1" or b"1" not in data[:4096]
+
+
+def test_an_append_can_have_its_length_and_only_zeros(tmp_path):
+    tree = following(tmp_path, a=b"1" * 4096, b=b"")
+    write(tree, b"a", 4096, b"2" * 4096)
+    write(tree, b"a", 8192, b"3" * 100)
+    write(tree, b"b", 0, b"4")
+    found, old = contents(tree), b"1" * 4096
+    assert {old + bytes(4196) + b"|\0", old + b"2" * 4096 + bytes(100) + b"|4"} <= found.keys()
+    assert found[old + bytes(4196) + b"|4"] == (
+        "`write a (offset 4096, length 4096)` and 1 more left only zeros: the disk had the length, but not the bytes;"
+        " the later `write b (offset 0, length 1)` had reached the disk"
+    )
+    assert all(data.startswith(old) for data in found)
+
+
+def test_a_sample_has_zeros_and_a_replay_also_has_the_states_that_they_displace(tmp_path, monkeypatch):
+    tree = following(tmp_path, a=b"")
+    for number in range(6):
+        write(tree, b"a", number * 4096, b"1" * 4096)
+    crashed = Crashed(tree)
+    sample, replay = crashed.choose(10, "1"), crashed.choose(10, "1", displace=False)
+    assert [it.zeros for it in sample.states] == [False] * 8 + [True] * 2
+    assert (
+        len(sample.states) + sample.equal + sample.others == len(replay.states) + replay.equal + replay.others
+    )
+    monkeypatch.setattr(crashed, "_states_with_zeros", tuple)
+    assert set(replay.states) == {*sample.states, *crashed.choose(10, "1").states}
 
 
 def test_the_seed_draws_a_sample_and_the_rest_is_counted(tmp_path):

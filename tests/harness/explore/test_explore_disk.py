@@ -211,6 +211,18 @@ def test_any_sync_between_the_writes_is_enough(barrier):
     assert not result.failures
 
 
+@pytest.mark.parametrize(("sync", "outcome"), [("true", "FAIL"), ("sync new", "ok")])
+def test_the_right_length_shows_a_whole_file_only_after_its_sync(sync, outcome):
+    def check(app, key, finished):
+        if (entry := app.directory / "entry").exists() and entry.stat().st_size == 9000:
+            assert entry.read_bytes().strip(b"\0")
+
+    program = crosswind.Program(["sh", "-c", f"printf %9000s x > new && {sync} && mv new entry"])
+    [trial] = explored(program, lambda app, key: app.run(), "power-off", check=check, only=THE_END).trials
+    assert trial.outcome == outcome
+    assert outcome == "ok" or "left only zeros" in trial.notes[0]
+
+
 def test_a_sync_of_another_file_system_is_none():
     assert explored(
         pointer_store("sync -f /proc;"), run, "power-off", check=points_at_a_record, only="after"
