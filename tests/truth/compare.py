@@ -10,11 +10,12 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
+from random import Random
 
 import crosswind
 from tests.truth import interpreter
 from tests.truth.client import Request
-from tests.truth.programs import Program, family, generate
+from tests.truth.programs import FAMILIES, Program, family, generate
 from tests.truth.scenario import Scenario, roles
 from tests.truth.wires import SCHEMA, PostgresWire
 
@@ -36,7 +37,10 @@ def shared_servers():
 
 @dataclass
 class Comparison:
-    """required, reached: outcomes. impossible: those reached that nothing real gives. alarm: why explore raised"""
+    """required, reached: outcomes. impossible: those reached that nothing real gives
+
+    alarm: why `explore` raised. unreported: the outcome at which the scenario then failed, if that gave no failure
+    """
 
     name: str
     program: Program
@@ -47,6 +51,7 @@ class Comparison:
     alarm: str
     trials: int
     seconds: float
+    unreported: str = ""
 
     @property
     def problems(self):
@@ -56,6 +61,7 @@ class Comparison:
             "false alarm": [self.alarm] * bool(self.alarm),
             "impossible outcomes": sorted(self.impossible),
             "missed outcomes": [] if is_excused else sorted(self.required - self.reached, key=len),
+            "not reported as a failure": [self.unreported] * bool(self.unreported),
             "incomplete without need": [] if is_excused else self.gaps,
         }
         return {kind: examples for kind, examples in problems.items() if examples}
@@ -103,7 +109,19 @@ def compare(program, servers, name="", **options):
 
 
 def compare_seed(seed, servers, **options):
-    return compare(generate(seed), servers, f"seed {seed} ({family(seed).__name__})", **options)
+    """Compare a seed's program. For every fifth of a family, also make one of its outcomes a bug."""
+    program = generate(seed)
+    comparison = compare(program, servers, f"seed {seed} ({family(seed).__name__})", **options)
+    if seed // len(FAMILIES) % 5 == 4 and not program.excuse and (bugs := _bugs(comparison)):
+        bug = Random(seed).choice(sorted(bugs))
+        comparison.unreported = "" if explored(program, servers, bug, **options)[0].failures else bug
+    return comparison
+
+
+def _bugs(comparison):
+    """Return the outcomes that were reached, and that need a fault or a race."""
+    undisturbed = interpreter.required(comparison.program, undisturbed=True)
+    return comparison.required & comparison.reached - undisturbed
 
 
 def compare_seeds(seeds, servers, processes, **options):

@@ -103,14 +103,15 @@ class _Replay:
     close = pause = connect
 
 
-def required(program):
+def required(program, *, undisturbed=False):
+    """undisturbed: return only the outcomes without a fault or a forced switch"""
     found = set()
     for names in program.parts:
         interpreter = Interpreter(program, names, strict=True)
-        runs = interpreter.runs(0, program.depth)
+        runs = interpreter.runs(0) if undisturbed else interpreter.runs(0, program.depth, program.switches)
         found |= {it for it, _ in runs}
         for memory in {it for _, it in runs} if not program.switches else ():
-            found |= {it for it, _ in interpreter.runs(memory, 0)}
+            found |= {it for it, _ in interpreter.runs(memory)}
     return found
 
 
@@ -134,7 +135,7 @@ class Interpreter:
         self._is_redis = program.server == "redis"
         self._next = functools.cache(self._replay)
 
-    def runs(self, memory, faults):
+    def runs(self, memory, faults=0, switches=0):
         """Return the outcome and the final memory of each run."""
         program = self._program
         first = State(
@@ -142,7 +143,7 @@ class Interpreter:
             memory=memory,
             job="queued" * ("worker" in self._names and not program.switches),
             faults_left=faults,
-            switches_left=program.switches,
+            switches_left=switches,
         )
         found, seen, stack = set(), {first}, [first]
         while stack:
