@@ -1,6 +1,7 @@
 """AMQP 0-9-1 with RabbitMQ's extensions. pamqp reads the methods.
 
 A message is a method, a header and a body, each in frames. It has its label once its last frame is complete.
+A publish that will be confirmed has it with its method, since it cannot be refused once that has passed.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from itertools import islice, takewhile
 from typing import Any
 
 from crosswind.clusters.proxies.exchanges.errors import Replace
-from crosswind.clusters.proxies.exchanges.exchange import Exchange, Side, joined
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side, joined
 from crosswind.clusters.proxies.exchanges.names import masked
 from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
 from crosswind.clusters.proxies.exchanges.stream import ById, Parsing, Stream, Unreadable, store
@@ -20,6 +21,7 @@ from crosswind.clusters.proxies.exchanges.stream import ById, Parsing, Stream, U
 _OPENING = b"AMQP\0\0\x09\x01"
 _METHOD, _HEADER, _BODY, _HEARTBEAT, _FRAME_END = 1, 2, 3, 8, b"\xce"
 _MOST_METHOD_BYTES = 128 * 1024
+_CONFIRM_BYTES = 21
 _MOST_CHANNELS = 4096
 _MOST_OVERTAKEN = 256
 _WITH_CONTENT = ("Basic.Publish", "Basic.Deliver", "Basic.GetOk", "Basic.Return")
@@ -49,6 +51,8 @@ class _Channel:
     unconfirmed: dict[int, int] = field(default_factory=dict)
     # The publishes up to this number may have been returned. The server never answers those with a nack.
     returned: int = 0
+    # The publishes among those that may reach several queues. The default exchange leads to one.
+    fanned_out: set[int] = field(default_factory=set)
     # In a transaction, the names of what a commit will carry out.
     transaction: list[str] | None = None
     # {a consumer's tag, or a delivery's: its queue}
@@ -63,12 +67,59 @@ class _Channel:
         return next((asked for asked in islice(self.asked, _MOST_OVERTAKEN) if kind in asked[1]), None)
 
 
+@dataclass(slots=True)
+class _Confirms:
+    """Puts a nack into the server's confirms for each refused publish. A connection has one.
+
+    A confirm may come in parts. So while a refused publish waits, only whole messages pass to the caller.
+    """
+
+    waiting: set[Exchange] = field(default_factory=set)
+    # Those that the held message answers.
+    answered: set[Exchange] = field(default_factory=set)
+    held: bytearray = field(default_factory=bytearray)
+
+    def forward(self, piece: Piece) -> tuple[bytes, bytes] | None:
+        if not self.waiting:
+            return None
+        self.held += piece.data
+        self.answered |= self.waiting & {piece.exchange}
+        if not piece.data or (piece.label is None and piece.exchange.protocol == "amqp"):
+            return b"", b""
+        self.waiting -= self.answered
+        self.answered.clear()
+        data = bytes(self.held)
+        self.held.clear()
+        return data[:-_CONFIRM_BYTES] + piece.detail if isinstance(piece.detail, bytes) else data, b""
+
+
+@dataclass(frozen=True, slots=True)
+class _FullQueue:
+    """The error of a queue that is full, and rejects new messages.
+
+    Both sides count the publishes. So the server still gets the message, but for a queue that does not exist.
+    """
+
+    channel: int
+    confirms: _Confirms
+    name: str = "nack"
+
+    def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
+        from pamqp import commands, frame
+
+        if piece is struck:
+            self.confirms.waiting.add(piece.exchange)
+            return frame.marshal(commands.Basic.Publish(routing_key="amq.refused"), self.channel), b""
+        return self.confirms.forward(piece) if piece.side == "reply" else None
+
+
 class Amqp(Parser):
     requires = {"pamqp": "pip install pamqp"}
 
     def __init__(self) -> None:
         self._channels: dict[int, _Channel] = {}
         self._waiting: ById[None] = ById()
+        self._confirms = _Confirms()
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
@@ -112,6 +163,9 @@ class Amqp(Parser):
             elif (method := _method(payload)).name in _WITH_CONTENT:
                 if method.name == "Basic.GetOk" and (asked := channel.waiting_for(method.name)):
                     stream.answer(self._waiting[asked[0]][0])
+                elif method.name == "Basic.Publish" and channel.published is not None:
+                    exchange.name = f"publish {_destination(method)}".strip()
+                    exchange.refusal = _FullQueue(number, self._confirms)
                 channel.content[stream.side] = _Content(stream.exchange, method)
             else:
                 return channel, method
@@ -143,6 +197,8 @@ class Amqp(Parser):
         if kind == "Basic.Publish" and channel.published is not None:
             channel.published += 1
             channel.unconfirmed[channel.published] = exchange.number
+            if method.exchange:
+                channel.fanned_out.add(channel.published)
         elif method.valid_responses and not fields.get("nowait"):
             channel.asked.append((exchange.number, method.valid_responses, subject))
         else:
@@ -178,8 +234,11 @@ class Amqp(Parser):
             stream.also_answer(exchange)
         if answered:
             stream.answer(answered[-1])
-            if kind == "Basic.Ack" and tags[-1] > channel.returned:
+            if kind == "Basic.Ack" and any(it.refused for it in answered):
+                stream.cut(_each_confirm(channel, tags, answered))
+            elif kind == "Basic.Ack" and tags[-1] > channel.returned and tags[-1] in channel.fanned_out:
                 answered[-1].failure = _nack(channel, tags)
+            channel.fanned_out.difference_update(tags)
         if kind == "Channel.CloseOk":
             self._close(channel)
         return bool(answered)
@@ -286,6 +345,18 @@ def _destination(method: Any) -> str:
 def _masked(name: str) -> str:
     """Return the name of a queue or an exchange, with * for ids."""
     return masked(_GENERATED.sub("*", name))
+
+
+def _each_confirm(channel: _Channel, tags: list[int], publishes: list[Exchange]) -> bytes:
+    """Return a nack for each refused publish, and an ack for each other."""
+    from pamqp import commands, frame
+
+    return b"".join(
+        frame.marshal(
+            commands.Basic.Nack(tag, False, True) if it.refused else commands.Basic.Ack(tag), channel.number
+        )
+        for tag, it in zip(tags, publishes, strict=True)
+    )
 
 
 def _nack(channel: _Channel, tags: list[int]) -> Replace:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import cache
 from http import HTTPMethod, HTTPStatus
 
 import h11
@@ -22,13 +23,17 @@ _MOST_HEADER_BYTES = 128 * 1024
 _SLICE_BYTES = 4096
 
 
-def _gateway_error(status: HTTPStatus) -> Replace:
-    """Return a gateway's response. It has no body, so that it fits any method."""
-    name = f"{status.value} {status.phrase}"
-    return Replace(name, f"HTTP/1.1 {name}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode())
+def error_page(status: HTTPStatus) -> bytes:
+    """Return the body of a gateway's error. It is HTML, whatever the service itself would send."""
+    return f"<html><body><h1>{status.value} {status.phrase}</h1></body></html>\n".encode()
 
 
-_UNAVAILABLE, _BAD_GATEWAY = map(_gateway_error, (HTTPStatus.SERVICE_UNAVAILABLE, HTTPStatus.BAD_GATEWAY))
+@cache
+def _gateway_error(status: HTTPStatus, is_head: bool) -> Replace:
+    """Return a gateway's response."""
+    name, page = f"{status.value} {status.phrase}", error_page(status)
+    head = f"HTTP/1.1 {name}\r\nContent-Type: text/html\r\nContent-Length: {len(page)}\r\nConnection: close\r\n\r\n"
+    return Replace(name, head.encode() + (b"" if is_head else page))
 
 
 def may_be_http(first: bytes) -> bool:
@@ -54,7 +59,10 @@ class Http(Parser):
             if isinstance(event, h11.Request):
                 method = event.method[:20]
                 stream.exchange.name = f"{method.decode()} {route(event.target.decode('latin-1'))}"
-                stream.exchange.refusal = None if self._in_flight else _UNAVAILABLE
+                if not self._in_flight:
+                    stream.exchange.refusal = _gateway_error(
+                        HTTPStatus.SERVICE_UNAVAILABLE, method == b"HEAD"
+                    )
                 self._in_flight.add(stream.exchange, method)
 
         while True:
@@ -65,7 +73,8 @@ class Http(Parser):
         def name(event: object) -> None:
             if isinstance(event, h11.Response):
                 stream.exchange.outcome = str(event.status_code)
-                stream.exchange.failure = None if stream.exchange.routine else _BAD_GATEWAY
+                if not stream.exchange.routine:
+                    stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, method == b"HEAD")
 
         def name_notice(event: object) -> None:
             """Name an error, such as 408, with which a server closes a connection that has no request."""

@@ -32,6 +32,8 @@ _ROUTINE = re.compile(
 _READS = re.compile(r"Fetch|OffsetFetch|List\w+|\w*Describe\w*")
 _OF_COORDINATORS = ("OffsetCommit", "TxnOffsetCommit", "AddOffsetsToTxn", "EndTxn")
 # {API: its error and code}, from a broker that has not acted, and from one that waited for replicas in vain.
+# A coordinator loads too briefly for a test to meet it. In Kafka's source, that error is among the "possible error
+# codes" of OffsetCommitResponse, TxnOffsetCommitResponse, AddOffsetsToTxnResponse and EndTxnResponse.
 _REFUSALS = {"Produce": ("NOT_LEADER_OR_FOLLOWER", 6)} | dict.fromkeys(
     _OF_COORDINATORS, ("COORDINATOR_LOAD_IN_PROGRESS", 14)
 )

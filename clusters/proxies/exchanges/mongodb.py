@@ -45,6 +45,11 @@ _STEPPED_DOWN = {
     "errmsg": "operation was interrupted",
 }
 _NOT_PRIMARY = {"code": 10107, "codeName": "NotWritablePrimary", "errmsg": "not primary"}
+_NO_SECONDARY_OK = {
+    "code": 13435,
+    "codeName": "NotPrimaryNoSecondaryOk",
+    "errmsg": "not primary and secondaryOk=false",
+}
 _SHUTTING_DOWN = {"code": 11600, "codeName": "InterruptedAtShutdown", "errmsg": "interrupted at shutdown"}
 _CONFLICT = {"code": 112, "codeName": "WriteConflict", "errmsg": "Write conflict during plan execution"}
 _ABORTED = {"code": 251, "codeName": "NoSuchTransaction", "errmsg": "Transaction has been aborted."}
@@ -162,7 +167,7 @@ class MongoDB(Parser):
             stand_in = _encode({"abortTransaction": 1, "$db": "admin"}) + session
             reply = _encode({"ok": 0.0, **error, "errorLabels": ["TransientTransactionError"]})
         elif writes or request.command in _READS:
-            error = _SHUTTING_DOWN if not self._is_replica_set else _NOT_PRIMARY if writes else _STEPPED_DOWN
+            error = self._unavailable(request)
             stand_in = _encode({"ping": 1, "$db": "admin"})
             reply = _encode({"ok": 0.0, **error}) + self._topology + _labels("txnNumber" in request.fields)
         else:
@@ -170,6 +175,13 @@ class MongoDB(Parser):
         return Replace(
             str(error["codeName"]), _build(reply, 0, request.number), _build(stand_in, request.number, 0)
         )
+
+    def _unavailable(self, request: _Message) -> dict[str, object]:
+        """Return the error of a server that has stepped down. If that would not stop the command, it shuts down."""
+        if self._is_replica_set and request.command in _WRITES:
+            return _NOT_PRIMARY
+        needs_primary = request.within("$readPreference", "mode") in (None, "primary")
+        return _NO_SECONDARY_OK if self._is_replica_set and needs_primary else _SHUTTING_DOWN
 
     def replies(self, stream: Stream) -> Parsing[None]:
         streaming: tuple[Exchange, _Asked] | None = None

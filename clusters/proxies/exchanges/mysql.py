@@ -63,6 +63,21 @@ _FIRST_BYTES |= dict.fromkeys((b"sjis", b"cp932"), rb"\x81-\x9f\xe0-\xfc")
 _CHARSETS = {1: b"big5", 84: b"big5", 13: b"sjis", 88: b"sjis", 95: b"cp932", 96: b"cp932"}
 _CHARSETS |= {28: b"gbk", 87: b"gbk"} | dict.fromkeys((248, 249, 250), b"gb18030")
 _SETS_CHARSET = re.compile(rb"(?i)\s*SET\s+(?:NAMES|CHARSET|CHARACTER\s+SET)\s+['\"`]?(\w+)")
+_DEFINES_TABLE = re.compile(r"(?:CREATE (?:OR REPLACE )?(TEMPORARY )?|ALTER )TABLE (IF NOT EXISTS )?(\S+)")
+_ENGINE = re.compile(rb"""(?i)\bENGINE\b\s*=?\s*['"`]?(\w+)""")
+_WITHOUT_ROW_LOCKS = {
+    b"myisam",
+    b"aria",
+    b"memory",
+    b"heap",
+    b"csv",
+    b"archive",
+    b"blackhole",
+    b"merge",
+    b"mrg_myisam",
+}
+# {a table: whether a deadlock can involve its rows}. One connection creates a table, and others use it.
+_TABLES: dict[str, bool] = {}
 
 
 @dataclass(slots=True)
@@ -74,6 +89,8 @@ class _Statement:
     hides_writes: bool = True
     # Whether it may do work although its names are those of routine statements.
     hides_work: bool = False
+    # Whether its first statement waits for rows. An error stands for the result of that one.
+    waits_for_rows: bool = False
     parameters: int | None = None
     # The parameters' types as the server knows them, and whether it holds long data for them.
     types: bytes = b""
@@ -92,6 +109,8 @@ class MySQL(Parser):
         self._touched = "nothing"
         self._may_have_written = False
         self._is_xa = False  # such a transaction refuses a plain ROLLBACK
+        # The tables whose change has begun no transaction since the last COMMIT, although autocommit is off.
+        self._without_transactions: dict[str, None] = {}
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
@@ -172,16 +191,18 @@ class MySQL(Parser):
     def _read(self, packet: bytes, text: bytes) -> _Statement:
         dialect = sql.MYSQL_WITHOUT_ESCAPES if self._status & _NO_BACKSLASH_ESCAPES else sql.MYSQL
         inner = _SETTINGS.sub(b"", _without_second_bytes(text, self._charset))
-        names = sql.statement_names(inner, dialect) or sql.statement_names(
-            _RUN_COMMENT.sub(b"", inner), dialect
-        )
+        parsed = sql.statements(inner, dialect) or sql.statements(_RUN_COMMENT.sub(b"", inner), dialect)
+        names = [it.name for it in parsed]
+        for each in parsed:
+            _note_engine(each)
         hides_work = (
             len(packet) >= TEXT_BYTES or len(names) > _MOST_STATEMENTS or bool(_DISGUISED.search(inner))
         )
         hides_writes = hides_work
         hides_writes |= b"/*!" in text or b"/*M!" in text  # the server runs such comments
         del names[_MOST_STATEMENTS:-1]
-        return _Statement(names, text, hides_writes or sql.has_hidden_writes(inner, dialect), hides_work)
+        hides_writes = hides_writes or sql.has_hidden_writes(inner, dialect)
+        return _Statement(names, text, hides_writes, hides_work, bool(parsed) and parsed[0].waits_for_rows)
 
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
         work = [name for name in statement.names if not _is_routine(name)]
@@ -191,15 +212,15 @@ class MySQL(Parser):
         exchange.name = f"COMMIT of {self._touched}" if commits else joined(work or statement.names)
         exchange.name, exchange.routine = exchange.name or "empty query", not (work or commits)
         self._is_xa |= "XA" in work and bool(_XA.search(statement.text))
-        if self._is_xa:
-            return
-        # At a COMMIT, a cluster such as Galera reports a conflict as a deadlock.
-        # The error stands for the first statement's result, so that statement must be able to give it.
-        first = statement.names[:1]
-        if self._touched.startswith(sql.WRITES) if commits else sql.may_deadlock(first, statement.text):
+        # A COMMIT gets no deadlock. Only a cluster such as Galera gives one there, and the protocol does not show it.
+        if statement.waits_for_rows and not self._is_xa and self._has_row_locks(_table(statement.names[0])):
             attributes = b"\0\1" if self._capabilities & _QUERY_ATTRIBUTES else b""
-            rollback = _build(0, b"\3" + attributes + b"ROLLBACK")
+            rollback = _build(0, b"\3" + attributes + b"ROLLBACK AND NO CHAIN NO RELEASE")
             exchange.refusal = Replace("deadlock", _build(1, _DEADLOCK), rollback)
+
+    def _has_row_locks(self, table: str) -> bool:
+        """Tell whether a table is one of InnoDB, the default engine. MyISAM locks whole tables, and never deadlocks."""
+        return _TABLES.get(table, True) and table not in self._without_transactions
 
     def _commits_implicitly(self, statement: _Statement) -> bool:
         """Tell whether a routine statement commits writes: a BEGIN does, and so does turning autocommit on."""
@@ -277,6 +298,10 @@ class MySQL(Parser):
                 return outcome
             if name == "SET" and (sets := _SETS_CHARSET.match(statement.text)):
                 self._charset = sets[1].lower()
+            if name in ("COMMIT", "ROLLBACK"):
+                self._without_transactions.clear()
+            elif name and name.startswith(sql.WRITES) and not self._status & (_IN_TRANSACTION | _AUTOCOMMIT):
+                store(self._without_transactions, _table(name), None)
             if name in ("BEGIN", "COMMIT"):  # the next transaction may have begun already
                 self._touched = "nothing"
             elif name and not _is_routine(name):
@@ -349,6 +374,24 @@ class MySQL(Parser):
 
 def _is_routine(name: str) -> bool:
     return name.upper() in _ROUTINE
+
+
+def _table(name: str) -> str:
+    """Return the table in a statement's name, without its database."""
+    return re.split("[ .]", name)[-1].upper()
+
+
+def _note_engine(statement: sql.Statement) -> None:
+    """Remember whether a table that the statement creates or alters has row locks that others can wait for."""
+    if statement.name not in ("CREATE", "ALTER") or not (
+        found := _DEFINES_TABLE.match(" ".join(statement.words))
+    ):
+        return
+    is_temporary, may_exist, table = found.groups()
+    engine = b"".join(_ENGINE.findall(statement.text)[-1:]).lower()
+    has_row_locks = not is_temporary and engine not in _WITHOUT_ROW_LOCKS
+    if not has_row_locks or not (may_exist or (statement.name == "ALTER" and not engine)):
+        store(_TABLES, _table(sql.masked_table(table)), has_row_locks)
 
 
 def _without_second_bytes(text: bytes, charset: bytes) -> bytes:

@@ -8,8 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
-from crosswind.clusters.proxies.exchanges.errors import Replace
-from crosswind.clusters.proxies.exchanges.exchange import Exchange, Side, joined
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side, joined
 from crosswind.clusters.proxies.exchanges.parser import Parser
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
 
@@ -43,15 +42,39 @@ _COMMAND = re.compile(rb"[A-Za-z][A-Za-z_.-]{0,31}")
 _MOST_WORDS = 32
 _MOST_DEPTH = 64
 _LOADING_TEXT = b"LOADING Redis is loading the dataset in memory\r\n"
-_LOADING = Replace("LOADING", b"-" + _LOADING_TEXT, b"*1\r\n$4\r\nPING\r\n")
-_EXECABORT = Replace(
-    "LOADING", b"-EXECABORT Transaction discarded because of: " + _LOADING_TEXT, b"*1\r\n$7\r\nDISCARD\r\n"
-)
-# Besides the routine ones, Redis runs these commands while it loads.
+_ABORTED = b"-EXECABORT Transaction discarded because of"
+# Redis runs these commands while it loads: COMMAND gives them the flag `loading`. PING is not among them.
 _WHILE_LOADING = re.compile(
-    r"[PS]?(UN)?SUBSCRIBE|S?PUBLISH|PUBSUB|DISCARD|RESET|WATCH|TIME|CONFIG|ACL|DEBUG|LASTSAVE|LATENCY|MONITOR"
-    r"|READ(ONLY|WRITE)|REPLCONF|ROLE|SENTINEL|SHUTDOWN|SLOWLOG"
+    r"[PS]?(UN)?SUBSCRIBE|S?PUBLISH|PUBSUB|MULTI|EXEC|DISCARD|RESET|(UN)?WATCH|TIME|CONFIG|ACL|DEBUG|LASTSAVE|LATENCY"
+    r"|MONITOR|READ(ONLY|WRITE)|REPLCONF|ROLE|SENTINEL|SHUTDOWN|SLOWLOG|AUTH|CLIENT|COMMAND|ECHO|HELLO|INFO|QUIT|SELECT"
 )
+# What the server gets instead of a refused command. A GET without a key fails at once, and so spoils a transaction.
+_PING, _INVALID, _DISCARD = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n", b"*1\r\n$7\r\nDISCARD\r\n"
+
+
+@dataclass(slots=True)
+class _Loading:
+    """The error of a server that loads its data while it handles one write of the caller.
+
+    Redis handles the commands of a write together, so it refuses all of them or none.
+    Those before the struck one have only been queued, or are a PING. It is enough to replace their replies.
+    """
+
+    chunk: int
+    # Whether the server may have run a command that the caller has sent together with the next one.
+    is_too_late: bool
+    name: str = "LOADING"
+    # {a command that Redis refuses: what the server gets instead, and what the caller gets}
+    commands: dict[Exchange, tuple[bytes, bytes]] = field(default_factory=dict)
+
+    def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
+        if piece is struck:
+            for exchange in self.commands:
+                exchange.refused = True
+        if piece.exchange not in self.commands:
+            return None
+        request, reply = self.commands[piece.exchange]
+        return (request if piece.side == "request" else reply) if piece.names else b"", b""
 
 
 @dataclass(slots=True)
@@ -82,6 +105,8 @@ class Redis(Parser):
         # In RESP2, the kinds of channel that have subscriptions. The server counts shard channels apart.
         self._subscribed: set[str] = set()
         self._more_confirmations = 0
+        self._chunk = 0
+        self._loading = _Loading(-1, is_too_late=False)
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:
@@ -90,8 +115,14 @@ class Redis(Parser):
         return None if len(first) < 3 else re.match(rb"\*\d[\d\r]", first) is not None
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        for _ in self._commands(stream):  # a parser yields at the end of each chunk
+            self._chunk += 1
+            yield
+
+    def _commands(self, stream: Stream) -> Parsing[None]:
         transaction: Exchange | None = None
         queued: list[str] = []
+        first_refusable = -1  # the chunk with the transaction's first command that a loading server refuses
         while True:
             exchange = yield from stream.begin("redis")
             value = yield from _read(stream, _Value())
@@ -102,18 +133,34 @@ class Redis(Parser):
                 if transaction and name == "EXEC":
                     exchange.name = f"EXEC of {joined(queued) or 'nothing'}"
                     exchange.request = transaction.request
-                    exchange.refusal = _EXECABORT
+                    if first_refusable == self._chunk:
+                        self._offer(stream, _DISCARD, _ABORTED + b" previous errors.\r\n")
+                    elif first_refusable >= 0:
+                        self._offer(stream, _DISCARD, _ABORTED + b": " + _LOADING_TEXT)
                 transaction = None
             elif transaction:
                 exchange.name, exchange.routine, exchange.deferred = "queued command", True, True
+                if not _WHILE_LOADING.fullmatch(name):
+                    first_refusable = self._chunk if first_refusable < 0 else first_refusable
+                    self._offer(stream, _INVALID)
                 stream.cut()
                 transaction.remember("request", exchange.request)
                 if name not in queued and len(queued) < _MOST_WORDS:
                     queued.append(name)
             elif name == "MULTI":
-                transaction, queued = Exchange("redis"), []
-            elif not (exchange.routine or self._subscribed or _WHILE_LOADING.fullmatch(name)):
-                exchange.refusal = _LOADING
+                transaction, queued, first_refusable = Exchange("redis"), [], -1
+            elif not (self._subscribed or _WHILE_LOADING.fullmatch(name)):
+                self._offer(stream, _PING)
+
+    def _offer(self, stream: Stream, request: bytes, reply: bytes = b"-" + _LOADING_TEXT) -> None:
+        """Note a command that a loading server refuses. A fault can strike at it unless an earlier one will run."""
+        exchange, loading = stream.exchange, self._loading
+        if loading.chunk != self._chunk:
+            last = next(reversed(loading.commands), None)
+            self._loading = loading = _Loading(self._chunk, is_too_late=bool(last and not last.outcome))
+        loading.commands[exchange] = request, reply
+        exchange.refusal = None if loading.is_too_late else loading
+        loading.is_too_late |= not exchange.routine
 
     def replies(self, stream: Stream) -> Parsing[None]:
         while True:

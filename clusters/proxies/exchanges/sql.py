@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 WRITES = ("INSERT", "UPDATE", "DELETE", "MERGE", "COPY", "REPLACE", "LOAD")
 # A bare SELECT reads no table and calls no function: `SELECT 1`.
@@ -21,14 +22,9 @@ ROUTINE = {
 }
 # Functions that drivers call when they connect. A SELECT is named after one only if it calls no other.
 ABOUT_THE_SESSION = ("VERSION", "DATABASE", "CONNECTION_ID")
-_LOCKING = ("INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "CALL")
-# Common functions of the servers that lock no rows.
-_BUILT_IN = re.compile(
-    r"(pg|current|txid|json|jsonb|to|gen)_.*|\w+_(timestamp|lock)|(next|curr|set|last)val|set_config|generate_series|unnest"
-    r"|version|database|connection_id|last_insert_id|row_count|found_rows|sleep|uuid|rand|random|user|convert_tz",
-    re.IGNORECASE,
-)
-_WAITS_FOR_ROWS = re.compile(rb"\bFOR\s+(UPDATE|SHARE)\b(?![^;]{0,200}(SKIP\s+LOCKED|NOWAIT))", re.IGNORECASE)
+_CHANGE_ROWS = ("INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE")
+_LOCKING_READ = re.compile(r" FROM .* (FOR (NO KEY |KEY )?(UPDATE|SHARE)|LOCK IN SHARE MODE)\b")
+_DOES_NOT_WAIT = re.compile(r" (SKIP LOCKED|NOWAIT)\b")
 
 # A dialect finds the next token, literal or comment. The text may be cut off, so each may also end with the text.
 Dialect = re.Pattern[str]
@@ -70,28 +66,46 @@ _BEFORE_TABLE |= {verb: verb for verb in ("UPDATE", "COPY", "CALL", "EXECUTE")}
 _SYNONYMS = {"END": "COMMIT", "START": "BEGIN", "ABORT": "ROLLBACK"}
 
 
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """One statement of a query. words: in capitals, without literals and comments. start: its offset in the query"""
+
+    name: str
+    words: tuple[str, ...] = ()
+    text: bytes = b""
+    start: int = 0
+
+    @property
+    def waits_for_rows(self) -> bool:
+        """Tell whether it is known to wait for row locks. What a function or a procedure does is not known."""
+        if not self.name.startswith("SELECT "):
+            return self.name.partition(" ")[0] in _CHANGE_ROWS
+        phrase = " ".join(self.words)
+        first_from = max(phrase.find(" FROM "), 0)
+        return bool(_LOCKING_READ.match(phrase, first_from)) and not _DOES_NOT_WAIT.search(phrase)
+
+
+def statements(text: bytes, dialect: Dialect = POSTGRES) -> list[Statement]:
+    """Return the statements of a query."""
+    return [
+        Statement(_name(tokens), tuple(word.upper() for _, word in tokens), text[start:end], start)
+        for tokens, start, end in _statements(text, dialect)
+    ]
+
+
 def statement_names(text: bytes, dialect: Dialect = POSTGRES) -> list[str]:
     """Return a name for each statement, such as "UPDATE accounts"."""
-    return [*map(_name, _statements(text, dialect))]
+    return [_name(tokens) for tokens, _, _ in _statements(text, dialect)]
 
 
 def may_deadlock(names: list[str], text: bytes) -> bool:
-    """Tell whether the statements lock rows, so that a server may abort them to end a deadlock.
-
-    The body of a procedure or of a user's function is not seen. It is taken to lock rows.
-    """
-    selected = [name.removeprefix("SELECT ") for name in names if name.startswith("SELECT ")]
-    called = (it for it in selected if re.search(re.escape(it.encode()) + rb'["`]?\s*\(', text))
-    return (
-        any(name.startswith(_LOCKING) for name in names)
-        or any(not (_BUILT_IN.fullmatch(it) or _BEFORE_BRACKET.fullmatch(it.upper())) for it in called)
-        or (bool(selected) and _WAITS_FOR_ROWS.search(text) is not None)
-    )
+    """Tell whether one of the named statements of a query waits for rows, so that a deadlock may abort it."""
+    return any(it.name in names and it.waits_for_rows for it in statements(text))
 
 
 def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:
     """Tell whether the statements may change more than the rows that the server counts for an UPDATE or DELETE."""
-    for tokens in _statements(text, dialect):
+    for tokens, _, _ in _statements(text, dialect):
         words = [word.upper() for _, word in tokens]
         if _SYNONYMS.get(words[0], words[0]) not in (
             "SELECT",
@@ -109,31 +123,37 @@ def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:
     return False
 
 
-def _statements(text: bytes, dialect: Dialect) -> list[list[tuple[int, str]]]:
-    """Return the tokens of each statement, each with its depth in brackets."""
-    statements: list[list[tuple[int, str]]] = [[]]
-    depth = 0
-    for token in _tokens(text.decode(errors="replace"), dialect):
+def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int, str]], int, int]]:
+    """Yield the tokens of each statement, each with its depth in brackets, and the statement's start and end."""
+    decoded = text.decode(errors="surrogateescape")
+    tokens: list[tuple[int, str]] = []
+    depth = start = position = 0
+    for token, after in (*_tokens(decoded, dialect), (";", len(decoded))):
         if token == ";":
-            statements.append([])
+            end = start + len(decoded[position:after].encode(errors="surrogateescape"))
+            if tokens:
+                yield tokens, start, end
+            tokens, start, position = [], end, after
         else:
             depth += (token == "(") - (token == ")")
-            if statements[-1] or token.isalpha():
-                statements[-1].append((depth, token))
-    return [tokens for tokens in statements if tokens]
+            if tokens or token.isalpha():
+                tokens.append((depth, token))
 
 
-def _tokens(text: str, dialect: Dialect) -> Iterator[str]:
-    """Yield the words, brackets and semicolons outside literals and comments. PostgreSQL's comments nest."""
+def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
+    """Yield the words, brackets and semicolons outside literals and comments, each with its end.
+
+    PostgreSQL's comments nest.
+    """
     position = comments = 0
     while found := (_COMMENT_MARK if comments else dialect).search(text, position):
         position = found.end()
         if comments or found.lastgroup == "comment":
             comments += 1 if found[0] == "/*" else -1
         elif found.lastgroup == "quoted":
-            yield "*"
+            yield "*", position
         elif found.lastgroup == "token":
-            yield found["token"]
+            yield found["token"], position
 
 
 def _name(tokens: list[tuple[int, str]]) -> str:
@@ -155,5 +175,9 @@ def _name(tokens: list[tuple[int, str]]) -> str:
         tables = tables or named
     if not tables:
         return verb
-    table = re.sub('["`]', "", tokens[tables[0]][1])[:80]
-    return f"{verb} " + re.sub(r"[^\W_]*\d[^\W_]*\d[^\W_]*|[^\w.]+", "*", table)
+    return f"{verb} {masked_table(tokens[tables[0]][1])}"
+
+
+def masked_table(token: str) -> str:
+    """Return a table as it appears in a name: without quotes, and with * for ids."""
+    return re.sub(r"[^\W_]*\d[^\W_]*\d[^\W_]*|[^\w.]+", "*", re.sub('["`]', "", token)[:80])

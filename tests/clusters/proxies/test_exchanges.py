@@ -163,21 +163,25 @@ def test_a_request_whose_start_has_passed_is_not_refused():
     assert watch([(whole[:9], b""), (whole[9:], b"")])[-1].error is None
 
 
-def test_a_refused_command_keeps_its_place_in_a_pipeline():
+def test_a_pipeline_is_refused_as_a_whole():
     watcher = Watcher()
-    asked = watcher.sent(command("INCR a") + command("INCR b") + command("INCR c"))
-    watcher.give_error(asked[1])
-    assert [watcher.forward(it)[0] for it in asked] == [command("INCR a"), command("PING"), command("INCR c")]
-    answered = [piece for byte in b":1\r\n+PONG\r\n:1\r\n" for piece in watcher.replied(bytes([byte]))]
+    asked = watcher.sent(command("INCR a") + command("TIME") + command("INCR c"))
+    assert [bool(it.error) for it in asked] == [True, False, False]
+    assert not watcher.sent(command("INCR d"))[0].error  # the pipeline goes on
+    watcher.give_error(asked[0])
+    assert [watcher.forward(it)[0] for it in asked] == [command("PING"), command("TIME"), command("PING")]
+    answered = [piece for byte in b"+PONG\r\n:1\r\n+PONG\r\n" for piece in watcher.replied(bytes([byte]))]
     assert re.fullmatch(
-        rb":1\r\n-LOADING [\w ]+\r\n:1\r\n", b"".join(watcher.forward(it)[0] for it in answered)
+        rb"(-LOADING [\w ]+\r\n):1\r\n\1", b"".join(watcher.forward(it)[0] for it in answered)
     )
 
 
 def test_a_nack_leaves_the_earlier_publishes_confirmed():
     watcher = Watcher()
     *_, last = watch(
-        [*amqp.OPEN, amqp.CONFIRMS, (amqp.publish() * 3, amqp.on(1, Basic.Ack(3, True)))], None, watcher
+        [*amqp.OPEN, amqp.CONFIRMS, (amqp.publish(exchange="news") * 3, amqp.on(1, Basic.Ack(3, True)))],
+        None,
+        watcher,
     )
     watcher.give_error(last)
     assert watcher.forward(last) == (amqp.on(1, Basic.Ack(2, True), Basic.Nack(3, False, False)), b"")
@@ -186,14 +190,18 @@ def test_a_nack_leaves_the_earlier_publishes_confirmed():
 @pytest.mark.parametrize(
     ("text", "locks"),
     [
-        (b"CALL credit(1)", True),
-        (b"SELECT credit(1)", True),
-        (b"SELECT * FROM shop.credit (1)", True),
+        (b"CALL credit(1)", False),
+        (b"SELECT credit(1)", False),
+        (b"SELECT md5('x'), 'x'::varchar(9)", False),
+        (b"SELECT * FROM accounts FOR NO KEY UPDATE OF accounts", True),
+        (b"SELECT * FROM accounts FOR KEY SHARE SKIP LOCKED", False),
+        (b"SELECT * FROM accounts WHERE note = 'FOR UPDATE' -- FOR SHARE", False),
+        (b"WITH gone AS (DELETE FROM jobs RETURNING id) SELECT id FROM gone", True),
         (b"SELECT * FROM accounts FOR UPDATE", True),
         (b"SELECT count(*) FROM accounts", False),
         (b"SELECT now(), pg_sleep(1)", False),
         (b"SELECT LAST_INSERT_ID()", False),
     ],
 )
-def test_a_procedure_or_a_function_of_the_user_may_deadlock(text, locks):
+def test_only_a_statement_that_is_known_to_wait_for_rows_may_deadlock(text, locks):
     assert may_deadlock(statement_names(text), text) is locks

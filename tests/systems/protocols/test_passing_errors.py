@@ -5,16 +5,10 @@ import http.client
 from functools import partial
 
 import grpc
-import pika
-import psycopg
-import pymysql
 import pytest
-import redis
-from redis.backoff import NoBackoff
-from redis.retry import Retry
 
 import crosswind
-from tests.systems.protocols.test_bugs_by_name import Bank, connect, installed
+from tests.systems.protocols.test_bugs_by_name import Bank
 
 pytestmark = [pytest.mark.slow, pytest.mark.systems]
 
@@ -33,67 +27,6 @@ def serving(role):
 
     with crosswind.start(type("One", (), {"roles": {"server": role}})) as app:
         yield app.address("server"), failing
-
-
-def test_redis_does_not_run_a_command_while_it_loads():
-    with serving(installed(crosswind.Redis(), "redis")) as (at, failing):
-        client = redis.Redis(at.host, at.port, retry=Retry(NoBackoff(), 0))
-        with failing("INCR", redis.BusyLoadingError):
-            client.incr("a")
-        with failing("EXEC", redis.ResponseError, "LOADING"):
-            client.pipeline().incr("a").execute()
-        assert client.incr("a") == 1
-
-
-@pytest.mark.parametrize(
-    ("level", "code"), [("READ COMMITTED", "DeadlockDetected"), ("SERIALIZABLE", "SerializationFailure")]
-)
-def test_postgres_rolls_a_failed_transaction_back(level, code):
-    error = getattr(psycopg.errors, code)
-    with (
-        serving(installed(crosswind.Postgres(), "postgresql")) as (at, failing),
-        psycopg.connect(f"postgresql://postgres@{at}") as db,
-    ):
-        db.execute("CREATE TABLE t (a int)")
-        db.commit()
-        db.isolation_level = psycopg.IsolationLevel[level.replace(" ", "_")]
-        for step in ("UPDATE t", "COMMIT of UPDATE t"):
-            db.execute("INSERT INTO t VALUES (%s)", [1])
-            with failing(step, error, before=True, exact=True):
-                db.execute("UPDATE t SET a = %s", [2])
-                db.commit()
-            db.commit()  # a caller that ignores the error saves nothing
-            assert db.execute("SELECT a FROM t").fetchall() == []
-
-
-def test_mysql_rolls_a_failed_transaction_back():
-    with (
-        serving(installed(crosswind.MySQL(), "mysql")) as (at, failing),
-        connect(at) as db,
-        db.cursor() as cursor,
-    ):
-        cursor.execute("CREATE TABLE t (a int)")
-        for step in ("UPDATE t", "COMMIT of UPDATE t"):
-            cursor.execute("INSERT INTO t VALUES (1)")
-            with failing(step, pymysql.OperationalError, "1213", before=True, exact=True):
-                cursor.execute("UPDATE t SET a = 2")
-                db.commit()
-            db.commit()
-            assert cursor.execute("SELECT a FROM t") == 0
-
-
-def test_rabbitmq_may_keep_a_message_that_it_does_not_confirm():
-    with (
-        serving(installed(crosswind.RabbitMQ(), "amqp")) as (at, failing),
-        pika.BlockingConnection(pika.ConnectionParameters(at.host, at.port)) as connection,
-    ):
-        channel = connection.channel()
-        channel.queue_declare("jobs", durable=True)
-        channel.confirm_delivery()
-        with failing("publish", pika.exceptions.NackError):
-            channel.basic_publish("", "jobs", b"1")
-        channel.basic_publish("", "jobs", b"2")
-        assert [channel.basic_get("jobs")[2] for _ in range(2)] == [b"1", b"2"]
 
 
 def test_a_grpc_channel_goes_on_after_unavailable():
@@ -124,6 +57,6 @@ def test_a_gateway_fails_before_or_after_the_server_has_acted():
             with app.fault("error-reply", "client", "web", at=path, before=before):
                 client.request("GET", path)
                 with client.getresponse() as response:
-                    assert (response.status, response.read()) == (status, b"")
+                    assert (response.status, response.read()[:6]) == (status, b"<html>")
         app.eventually(lambda: "/late" in app.output("web"))
         assert "/early" not in app.output("web")

@@ -21,8 +21,8 @@ def content(size=2):
     ]
 
 
-def publish(queue="jobs", channel=1, size=2):
-    return on(channel, Basic.Publish(routing_key=queue), *content(size))
+def publish(queue="jobs", channel=1, size=2, exchange=""):
+    return on(channel, Basic.Publish(exchange=exchange, routing_key=queue), *content(size))
 
 
 OPEN = [

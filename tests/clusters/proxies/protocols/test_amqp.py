@@ -3,6 +3,7 @@
 import pytest
 from pamqp.commands import Basic, Channel, Queue, Tx
 
+from crosswind.clusters.proxies.exchanges import Watcher
 from tests.clusters.proxies.protocols.talk_amqp import CONFIRMS, OPEN, content, on, publish
 from tests.clusters.proxies.protocols.talks import replies, watch
 
@@ -37,11 +38,35 @@ def test_a_recover_without_a_reply_is_work():
 
 @pytest.mark.parametrize("tag", [3, 0])
 def test_a_nack_names_only_publishes_that_wait(tag):
-    piece = watch([*OPEN, CONFIRMS, (publish() * 3, on(1, Basic.Ack(2), Basic.Ack(tag, True)))])[-1]
+    piece = watch(
+        [*OPEN, CONFIRMS, (publish(exchange="news") * 3, on(1, Basic.Ack(2), Basic.Ack(tag, True)))]
+    )[-1]
     assert piece.error.reply == on(1, Basic.Ack(1, True), Basic.Nack(3, False, False))
 
 
+def test_the_one_queue_of_the_default_exchange_never_keeps_a_message_that_it_rejects():
+    assert not watch([*OPEN, CONFIRMS, (publish(), on(1, Basic.Ack(1)))])[-1].error
+
+
+@pytest.mark.parametrize("refused", range(3))
+@pytest.mark.parametrize("size", [1, 100])
+def test_a_refused_publish_gets_its_nack_within_a_shared_confirm(refused, size):
+    watcher = Watcher()
+    watch([*OPEN, CONFIRMS], watcher=watcher)
+    asked = watcher.sent(publish() * 3)
+    watcher.give_error([it for it in asked if it.error][refused])
+    assert b"".join(watcher.forward(it)[0] for it in asked).count(b"jobs") == 2
+    later = on(1, Basic.Cancel("a"))
+    reply = on(1, Basic.Ack(3, True)) + later
+    pieces = [it for at in range(0, len(reply), size) for it in watcher.replied(reply[at : at + size])]
+    confirms = [Basic.Nack(at + 1, False, True) if at == refused else Basic.Ack(at + 1) for at in range(3)]
+    assert b"".join(watcher.forward(it)[0] for it in pieces) == on(1, *confirms) + later
+
+
 def test_a_returned_message_gets_no_nack():
-    returned = (publish(), on(1, Basic.Return(312, "NO_ROUTE", "", "jobs"), *content(), Basic.Ack(1)))
+    returned = (
+        publish(exchange="news"),
+        on(1, Basic.Return(312, "NO_ROUTE", "", "jobs"), *content(), Basic.Ack(1)),
+    )
     assert not watch([*OPEN, CONFIRMS, returned])[-1].error
-    assert watch([*OPEN, CONFIRMS, returned, (publish(), on(1, Basic.Ack(2)))])[-1].error
+    assert watch([*OPEN, CONFIRMS, returned, (publish(exchange="news"), on(1, Basic.Ack(2)))])[-1].error

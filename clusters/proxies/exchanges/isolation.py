@@ -1,0 +1,73 @@
+"""Follows the isolation level of a PostgreSQL connection, which decides whether a serialization failure is possible.
+
+The server does not report the level. So it is known only if the caller has set it, and otherwise it is "".
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass, replace
+
+from crosswind.clusters.proxies.exchanges.sql import Statement
+
+SERIALIZABLE, REPEATABLE_READ = "SERIALIZABLE", "REPEATABLE"
+_DEFAULT, _CURRENT = "DEFAULT_TRANSACTION_ISOLATION", "TRANSACTION_ISOLATION"
+_ASSIGNED = re.compile(rb"""(?i)transaction_isolation"?(?:\s*[=\0]|\s+TO\b)\s*['"]?(\w+)""")
+
+
+@dataclass(frozen=True, slots=True)
+class Isolation:
+    """The levels of a connection, each as the first word of its name."""
+
+    # The level of the open transaction, or else of the next one.
+    level: str = ""
+    # The default for later transactions: now, after a rollback, and after a RESET.
+    default: str = ""
+    committed: str = ""
+    at_login: str = ""
+
+    @classmethod
+    def of_login(cls, parameters: bytes) -> Isolation:
+        """Return the levels after a login. It may set the default as a parameter, or within `options`."""
+        level = _assigned(parameters.replace(b"-", b"_"))
+        return cls(level, level, level, level)
+
+    def ended(self, *, commits: bool) -> Isolation:
+        """Return the levels after a transaction. A rollback also undoes its SET statements."""
+        default = self.default if commits else self.committed
+        return Isolation(default, default, default, self.at_login)
+
+    def after(self, statement: Statement, *, is_aborted: bool = False) -> Isolation:
+        """Return the levels after a statement has succeeded. is_aborted: whether a COMMIT only rolls back"""
+        verb, words = statement.name, statement.words
+        phrase = " ".join(words).replace('"', "")
+        if verb == "ROLLBACK" and "TO" in words:  # the savepoint may be older or newer than a SET
+            return self if self.default == self.committed else replace(self, default="")
+        if verb in ("COMMIT", "ROLLBACK"):
+            ended = self.ended(commits=verb == "COMMIT" and not is_aborted)
+            return replace(ended, level=self.level) if "AND CHAIN" in phrase else ended
+        if phrase in ("RESET ALL", "DISCARD ALL", f"RESET {_DEFAULT}"):
+            return replace(self, default=self.at_login)
+        if verb in ("BEGIN", "SET", "RESET"):
+            return self._set(statement, phrase)
+        # A function or a block may set a level too, and its value is not seen.
+        is_hidden = re.search(
+            rb"(?i)\b(set_config\W+|SET\s+)(default_)?transaction_isolation", statement.text
+        )
+        return replace(self, level="", default="") if is_hidden else self
+
+    def _set(self, statement: Statement, phrase: str) -> Isolation:
+        named = re.search(r"ISOLATION LEVEL (\w+)", phrase)
+        if not named and _CURRENT not in phrase:
+            return self
+        value = named[1] if named else _assigned(statement.text)
+        if "CHARACTERISTICS" not in phrase and _DEFAULT not in phrase:
+            return replace(self, level=value)
+        if "LOCAL" in statement.words:  # such a default ends before the next transaction begins
+            return self
+        return replace(self, default=self.at_login if value == "DEFAULT" else value)
+
+
+def _assigned(text: bytes) -> str:
+    """Return the level that a text assigns last."""
+    return b"".join(_ASSIGNED.findall(text)[-1:]).decode().upper()
