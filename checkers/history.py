@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import compress
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from crosswind.checkers.op import NEMESIS, Call, Op, OpType, Value
+from crosswind.checkers.released_faults import released
 from crosswind.checkers.table import Calls, Table
 
 __all__ = [
@@ -28,6 +29,16 @@ __all__ = [
 
 class HistoryError(Exception):
     """A history that cannot be read or contradicts itself. The message is one line that says where."""
+
+
+class Declared(NamedTuple):
+    """What a run has stored of a fault's declaration. nemesis/does.py explains the fields."""
+
+    harms: Sequence[str]
+    restarts: bool
+    outage: bool
+    deposes: bool
+    at_points: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +67,13 @@ class FaultWindow:
     evidence: dict[str, Any]
     summary: str = ""
     aim: str = ""
+    declared: Mapping[str, Any] | None = field(default=None, compare=False, repr=False)
+
+    @property
+    def does(self) -> Declared:
+        """Return what the fault does: as its run has stored it, or else as it did in earlier releases."""
+        stored = self.declared or released(self.nemesis)
+        return Declared._make(stored[name] for name in Declared._fields)
 
     @property
     def word(self) -> str:
@@ -131,7 +149,8 @@ class History:
 
     @cached_property
     def _faults(self) -> list[FaultWindow]:
-        return _windows(self.nemesis_ops)
+        declared = self.facts.get("declared") or {}
+        return [replace(it, declared=declared.get(it.nemesis)) for it in _windows(self.nemesis_ops)]
 
     @cached_property
     def nemesis_ops(self) -> list[Op]:

@@ -113,6 +113,17 @@ MOVED = {
         for it in ("corrupt", "duplicate", "loss", "rate", "reorder")
     },
     **{f"nemesis.{it}": "nemesis.process.services" for it in ("gateway", "minio")},
+    **{
+        old: f"{home}:{old.partition(':')[2]}"
+        for home, names in {
+            "checkers.released_faults": """checkers.runs.refuted:ONLY_LINKS checkers.runs.refuted:ON_LINKS
+                checkers.runs.progress:DEPOSING checkers.raft.recovery:DOWN""",
+            "nemesis._released": """nemesis.schedule:OUTAGES nemesis.turns:BEGIN_WITH_LEADER harness.hunt.space:OPT_IN
+                harness.hunt.space:MIXERS harness.hunt.choice:FAULTS harness.adapters.system:ALSO_ALONE""",
+            "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
+        }.items()
+        for old in names.split()
+    },
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
     "nemesis.disk:*": "nemesis.disk.errors:*",
     "checkers.kernels.compiled:same": "checkers.linear.witness_kernels:same",

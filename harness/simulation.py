@@ -19,6 +19,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Trial
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, draw
+from crosswind.nemesis.swarm import OF_DISKS
 from crosswind.system.orchestrator.mutants import planted
 
 # CPU seconds after which one event counts as an endless loop.
@@ -28,8 +29,6 @@ EVENTS = 5_000
 EVENTS_PER_OPERATION = 50
 # One in so many of the swarm's clusters has workers.
 WORKERS_EVERY = 8
-# Faults that the real log code must survive.
-OF_DISKS = frozenset({"disk", "kill"})
 
 
 class EndlessError(Exception):

@@ -9,12 +9,13 @@ from crosswind.nemesis.disk.bit_rot import BitRot
 from crosswind.nemesis.disk.crash_point import CRASH_POINTS
 from crosswind.nemesis.disk.errors import Disk
 from crosswind.nemesis.disk.power_off import PowerOff
+from crosswind.nemesis.does import Does, declared
 from crosswind.nemesis.leader.bare_majority import BareMajority
 from crosswind.nemesis.leader.churn import Churn
 from crosswind.nemesis.leader.deposed import Deposed
 from crosswind.nemesis.leader.rotate import Rotate
 from crosswind.nemesis.leader.slow_ack import SlowAck
-from crosswind.nemesis.nemesis import Aimable, Nemesis
+from crosswind.nemesis.nemesis import Aimable, Aimed, Nemesis
 from crosswind.nemesis.network.delay_request import DelayRequest
 from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.network.lose_reply import LoseReply
@@ -62,6 +63,16 @@ _ALL: tuple[Nemesis, ...] = (
 NEMESES: dict[str, Nemesis] = {nemesis.name: nemesis for nemesis in _ALL}
 # Those that can be aimed at a role or a node, as in "kill:api". The others choose by the leader, or hit all.
 AIMABLE = tuple(nemesis.name for nemesis in _ALL if isinstance(nemesis, Aimable) and nemesis.aimable)
+
+
+def having(trait: str) -> tuple[str, ...]:
+    """Return the faults that declare a field of Does as true, such as "opt_in"."""
+    return tuple(name for name, fault in NEMESES.items() if getattr(declared(fault), trait))
+
+
+def does_of(word: str) -> Does:
+    """Return what one of our faults does, aimed or not. Of any other, nothing is known."""
+    return declared(NEMESES.get(Aimed.parse(word).name))
 
 
 def resolve(name: str) -> Nemesis:

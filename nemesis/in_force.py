@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 from weakref import WeakKeyDictionary
 
-from crosswind.nemesis.nemesis import Link
+from crosswind.nemesis.nemesis import Facts, Link
 
 Silence = Literal["paused", "down"]
 
@@ -20,12 +21,16 @@ class InForce:
     cut:      directed links that are cut, once for each fault that cuts them
     injected: {step number: what the nemesis needs to heal the step}
     learned:  what adaptive nemeses keep from step to step, by its class
+    spans:    when nodes provably could not serve, by the run's clock `now_ns`: step, nodes, state, from_ns, until_ns
     """
 
     silenced: dict[str, Silence] = field(default_factory=dict)
     cut: list[Link] = field(default_factory=list)
     injected: dict[int, Any] = field(default_factory=dict)
     learned: dict[type, Any] = field(default_factory=dict, kw_only=True)
+    spans: list[Facts] = field(default_factory=list, kw_only=True)
+    now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
+    _open: dict[int, Facts] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)
 
@@ -39,6 +44,20 @@ class InForce:
         for node in nodes:
             if self.silenced.get(node) == after:
                 del self.silenced[node]
+
+    def begin_span(self, step: int, nodes: Sequence[str], state: str, from_ns: int | None = None) -> None:
+        """Note that from now on a step provably keeps just these nodes from serving. state: such as "dead"
+
+        An operation that succeeds there makes the run vacuous, so the span must end before a node can run again.
+        The injector ends it when the heal begins. `silence` and `hear` come too early and too late for this.
+        """
+        self.end_span(step)
+        span = {"step": step, "nodes": [*nodes], "state": state, "from_ns": from_ns or self.now_ns()}
+        self._open[step] = span
+        self.spans.append(span)
+
+    def end_span(self, step: int) -> None:
+        self._open.pop(step, {})["until_ns"] = self.now_ns()
 
     def sever(self, links: Sequence[Link]) -> None:
         """Note that one fault more cuts these links."""

@@ -6,7 +6,7 @@ import re
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, Literal, Protocol, TypeVar, runtime_checkable
+from typing import Any, Literal, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 # An ordered pair of sites: messages from the first to the second.
 Link = tuple[str, str]
@@ -53,6 +53,19 @@ class Evidence:
     summary: str
     facts: Facts = field(default_factory=dict)
     is_last: bool = False
+
+
+class Aimed(NamedTuple):
+    """A fault's name, and the role or the node that it is aimed at; "": all nodes."""
+
+    name: str
+    aim: str
+
+    @classmethod
+    def parse(cls, word: str) -> Aimed:
+        """Split a fault as --nemesis names it, such as "kill:api"."""
+        name, _, aim = word.partition(":")
+        return cls(name, aim)
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 from collections.abc import Callable
 from functools import partial
@@ -12,6 +13,7 @@ from typing import Any, Protocol
 from crosswind._polling import until
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, bursts, draw_pick, steps
+from crosswind.nemesis.does import declared
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Cluster, Evidence, Range, Setting, Step
@@ -41,6 +43,7 @@ class OwnFault(BaseNemesis):
     inject: begins the fault. Without `proof`, what it returns is the proof
     heal:   ends it; optional
     proof:  returns something true while the fault is in force, and something false after `heal`; optional
+    does:   its declaration; optional
     """
 
     needs = frozenset({"user-code"})
@@ -48,7 +51,7 @@ class OwnFault(BaseNemesis):
 
     def __init__(self, name: str, own: Any) -> None:
         """Raise TypeError for a method that takes something else."""
-        self.name, self._own = name, own
+        self.name, self._own, self.does = name, own, declared(own)
         self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
         self.targets = ("one" if any("node" in takes for takes in self._takes.values()) else "all",)
 
@@ -73,10 +76,23 @@ class OwnFault(BaseNemesis):
         said = "`proof` was true" if shown is True else str(shown)[:200]
         evidence = conclude(chosen.nodes, {"proof": said}, [] if shown else [lacking], said)
         injected[step.number] = evidence
+        force = in_force(cluster)
+        if self.does.outage:
+            force.begin_span(step.number, chosen.nodes, "down" if self.does.restarts else "paused")
+        elif any(_pid(cluster, node) for node in cluster.nodes):
+            await asyncio.sleep(POLL_S)  # a signal takes a moment
+            force.learned.setdefault(OwnFault, {})[step.number] = _stopped(cluster), force.now_ns()
         return evidence
 
     async def heal(self, cluster: CanRunUserCode, step: Step) -> Evidence:
-        begun: Evidence | None = in_force(cluster).injected.pop(step.number, None)
+        force = in_force(cluster)
+        stopped, since_ns = force.learned.get(OwnFault, {}).pop(step.number, ({}, 0))
+        if paused := stopped and [
+            node for node, now in _stopped(cluster).items() if now == stopped.get(node)
+        ]:
+            force.begin_span(step.number, paused, "paused", since_ns)
+            force.end_span(step.number)
+        begun: Evidence | None = force.injected.pop(step.number, None)
         if begun is None or "heal" not in self._takes:
             return begun or never_injected()
         await self._call("heal", cluster, step, begun.nodes[0])
@@ -91,7 +107,7 @@ class OwnFault(BaseNemesis):
 
     async def _call(self, method: str, cluster: CanRunUserCode, step: Step, node: str) -> Any:
         """Call a method. It is repeated while another fault keeps it from reaching the nodes."""
-        force, restart = in_force(cluster), Restart(cluster)
+        force, restart = in_force(cluster), Restart(cluster, step.number)
         try:
             async with restart.within(CALL_S):
                 while True:
@@ -114,6 +130,23 @@ class OwnFault(BaseNemesis):
                         await asyncio.sleep(POLL_S)
         except Exception as error:
             raise RuntimeError(f"{self.name}.{method} raised {error!r}") from error
+
+
+def _pid(cluster: CanRunUserCode, node: str) -> int | None:
+    return getattr(cluster.node(node), "pid", None)
+
+
+def _stopped(cluster: CanRunUserCode) -> dict[str, object]:
+    """Return the local nodes all of whose processes are stopped, each with a value that changes once it runs."""
+    import psutil
+
+    stopped: dict[str, object] = {}
+    for node in cluster.nodes:
+        with contextlib.suppress(psutil.Error):
+            tree = [root := psutil.Process(pid), *root.children(True)] if (pid := _pid(cluster, node)) else []
+            if {it.status() for it in tree} == {psutil.STATUS_STOPPED}:
+                stopped[node] = {it.pid: it.num_ctx_switches() for it in tree}
+    return stopped
 
 
 def _takes(name: str, own: Any, method: str) -> list[str]:

@@ -10,11 +10,12 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from crosswind.nemesis import NEMESES, resolve
+from crosswind.nemesis import NEMESES, having, resolve
 from crosswind.nemesis.nemesis import (
     CAPABILITIES,
     FURTHER_CUTS,
     SERVICES,
+    Aimed,
     Choices,
     IgnoresOptions,
     Nemesis,
@@ -32,7 +33,6 @@ Known = Mapping[str, Nemesis]
 FILE = "schedule.json"
 # Within this time after a cut, two heartbeats have been held back.
 PROOF_S = 0.4
-OUTAGES = ("kill", "stop", "cloud", "pause", "power-off", "bit-rot", "upgrade")
 _FIELDS = ("number", "at_s", "nemesis", "action", "target", "options")
 _OPTIONAL = ("when", "aim")
 # Options that are times which must fit how long the system takes to fail over.
@@ -58,13 +58,13 @@ def draw(
 
     Each nemesis draws from a stream of its own, so that leaving one out changes no other's draws.
     capabilities: what the cluster supports; None: everything
-    fail_over: those of the names that are to begin by forcing a failover, if they are partition, pause or kill
+    fail_over: those of the names that are to begin by forcing a failover, if they can (Does.begins_with_leader)
     Raises ScheduleError if a nemesis does not fit the cluster or the time.
     """
     check_fit(names, nodes, workers, time_limit_s, capabilities=capabilities, known=known)
     steps: list[Step] = []
     for word in dict.fromkeys(names):
-        name, _, aim = word.partition(":")
+        name, aim = Aimed.parse(word)
         nemesis = _resolve(name, known)
         on = nodes if nemesis.on == "nodes" else workers
         can = CAPABILITIES if capabilities is None else capabilities
@@ -92,11 +92,12 @@ def _apart(steps: Sequence[Step]) -> list[Step]:
     """Delay outages that would begin within PROOF_S after a cut: nodes that are down send nothing that the
     cut could hold back. A swarm's faults need no such proof."""
     cuts_s = [step.at_s for step in steps if step.nemesis == "partition" and step.action == "inject"]
+    outages = [name for name in having("outage") if NEMESES[name].on == "nodes"]
     later_s = {
         step.number: cut_s + PROOF_S - step.at_s
         for step in steps
         for cut_s in cuts_s
-        if step.nemesis in OUTAGES and step.action == "inject" and cut_s <= step.at_s < cut_s + PROOF_S
+        if step.nemesis in outages and step.action == "inject" and cut_s <= step.at_s < cut_s + PROOF_S
     }
     return [replace(step, at_s=round(step.at_s + later_s.get(step.number, 0.0), 3)) for step in steps]
 
@@ -113,7 +114,7 @@ def check_fit(
     """Raise ScheduleError for an unknown name, or if a nemesis needs more processes, more time or other
     capabilities (None: all exist)."""
     for name in names:
-        nemesis = _resolve(name.partition(":")[0], known)
+        nemesis = _resolve(Aimed.parse(name).name, known)
         have = len(nodes if nemesis.on == "nodes" else workers)
         if have < nemesis.min_nodes:
             what = "control-plane nodes" if nemesis.on == "nodes" else "workers"

@@ -45,6 +45,8 @@ ALONE: tuple[tuple[Nemesis, int], ...] = (
     *((BareMajority(), 3), (Disk(), 2)),
 )
 ALONE_SHARE = 0.5
+# With these, the simulator runs the real code of the log. A further one would change what a seed does.
+OF_DISKS = frozenset({Disk.name, Kill.name})
 NOISE: tuple[PacketNemesis, ...] = (LOSS, DUPLICATE, REORDER)
 NOISE_SHARE = 0.5
 NOISE_AMOUNT = (0.01, 0.04)

@@ -18,8 +18,6 @@ Draw = Callable[[str, int, bool], Sequence[Step]]
 DRAFT_S = 20.0
 # So many more are drawn for a kind's first turn, while all faults are poor examples of it.
 FURTHER_DRAFTS = 4
-# The kinds that can be drawn so that their first fault forces a failover.
-BEGIN_WITH_LEADER = ("partition", "pause", "kill")
 # After the first round, this share of the faults lasts as long as usual: some bugs need a lease or a session to end.
 LONG_SHARE = 0.25
 LONGEST_S = max(high for _, _, high in LENGTHS)

@@ -14,7 +14,6 @@ from crosswind.reports.rows import calls_named
 from crosswind.reports.spans import fault_end_ns, leaders_at, leaderships
 
 _LOST = ("lost", "lost-element", "lost-append", "lost-write", "lost-cas")
-_CRASHES = ("kill", "power-off", "crash-point")
 _FAULTS_NAMED = 3
 # Clients may reach a new leader before the harness has polled it.
 _SEEN_WITHIN_NS = 1_000_000_000
@@ -67,7 +66,7 @@ def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
         return False
     write, read = (call.invoke for call in calls)
     return (write.f in ("write", "cas") and read.f == "read") and any(
-        fault.nemesis.startswith(_CRASHES) and write.time_ns <= fault.inject_ns <= read.time_ns
+        "unsynced" in fault.does.harms and write.time_ns <= fault.inject_ns <= read.time_ns
         for fault in measured.faults
     )
 
@@ -169,6 +168,6 @@ def _none(measured: Measured, ns: int) -> str:
 def _fault(measured: Measured, fault: FaultWindow) -> str:
     some = fault.nodes and not set(fault.nodes) >= {*measured.nodes}
     on = f" on {', '.join(fault.nodes)}" if some else ""
-    if fault.nemesis.startswith("crash-point") and "point" in fault.evidence:
+    if fault.does.at_points and "point" in fault.evidence:
         return points.describe(fault) + words.visible(on)
     return words.visible(f"{fault.nemesis} {fault.target}".strip() + on)

@@ -13,17 +13,6 @@ from crosswind.nemesis.disk.crash_points.tally import FIRST_START, LOAD, PHASES,
 from crosswind.reports import words
 
 _HARMS = {KILL: "a kill", POWER: "a power loss", STALL: "a stall", ERROR: "an I/O error"}
-_RESTARTING = (
-    "crash-point",
-    "kill",
-    "stop",
-    "power-off",
-    "bit-rot",
-    "bare-majority",
-    "rotate",
-    "membership",
-    "upgrade",
-)
 _MOST_ROWS = 500
 
 
@@ -44,12 +33,14 @@ def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost:
         ),
         default=before[-1] if before else None,
     )
-    return fault if fault and fault.nemesis.startswith("crash-point") and "point" in fault.evidence else None
+    return fault if fault and fault.does.at_points and "point" in fault.evidence else None
 
 
 def _restarts(fault: FaultWindow) -> bool:
     only_stalls = (fault.evidence.get("harm"), fault.evidence.get("phase")) == (STALL, LOAD)
-    return fault.nemesis.startswith(_RESTARTING) and not only_stalls
+    return (
+        fault.does.restarts and "processes" in fault.does.harms and fault.target != "slow" and not only_stalls
+    )
 
 
 def describe(fault: FaultWindow) -> str:

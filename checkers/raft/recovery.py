@@ -26,8 +26,6 @@ FOLLOWER_BOUND_NS = NS_PER_S // 2
 USUAL_SYNC_MS, SLOWEST_SYNC = 1.0, 20
 # The one service that control-plane nodes do not need.
 OBJECT_STORE = "minio"
-# Nemeses that end processes, perhaps the leader.
-DOWN = ("kill", "stop", "cloud")
 Event = dict[str, Any]
 
 
@@ -126,7 +124,7 @@ class _Leaders:
                 fault.step,
             )
             for fault in self._faults
-            if fault.nemesis in DOWN and self._majority_survives(fault)
+            if fault.does.deposes and fault.does.restarts and self._majority_survives(fault)
         ]
         healed = [(fault.healed_ns, fault) for fault in self._faults if fault.healed_ns is not None]
         last = max((at for at, _ in healed), default=None) if len(healed) == len(self._faults) else None

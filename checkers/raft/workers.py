@@ -27,8 +27,8 @@ POLL_NS = NS_PER_S
 HANDOVER_NS = 3 * NS_PER_S
 # No worker misses three heartbeats in a shorter time, not even in the simulator.
 SILENCE_NS = 4 * NS_PER_S
-# Faults that leave the way from a worker to the next leader open.
-_OF_PROCESSES = frozenset({"kill", "stop", "pause", "power-off", "workers"})
+# Outages with only these harms leave the way from a worker to the next leader open.
+_OF_PROCESSES = frozenset({"processes", "unsynced"})
 
 
 def workers(history: History) -> Verdict:
@@ -121,7 +121,10 @@ class _Judge:
             lag_within(history.lag, since_ns, at_ns) >= SILENCE_NS
             or any(ended.get("node") == worker for ended in history.facts.get("exits") or ())
             or any(
-                (worker in fault.nodes or fault.nemesis not in _OF_PROCESSES)
+                (
+                    worker in fault.nodes
+                    or not (fault.does.outage and _OF_PROCESSES.issuperset(fault.does.harms))
+                )
                 and fault.inject_ns <= at_ns - SILENCE_NS
                 and (fault.healed_ns is None or fault.healed_ns >= since_ns)
                 for fault in history.faults()

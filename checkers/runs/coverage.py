@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
-from crosswind.checkers.runs.maintained import MAINTENANCE, broken_actions, untested_actions
+from crosswind.checkers.runs.maintained import broken_actions, untested_actions
 from crosswind.checkers.runs.refuted import refuted
 from crosswind.checkers.runs.under_faults import exposed
 from crosswind.checkers.runs.upgrades import failing_while_mixed, unfinished_upgrades, unproven_upgrades
@@ -178,7 +178,7 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     may_be_quiet = "system" in history.facts and history.facts.get("cluster") != "running"
     proven -= set(history.facts.get("own_faults", ()))
     for fault in faults:
-        one_is_enough = may_be_quiet or fault.nemesis == MAINTENANCE
+        one_is_enough = may_be_quiet or not fault.does.harms
         if not fault.took_effect and not (one_is_enough and fault.word in proven):
             yield f"{_name(fault)} shows no proof that it took effect" + (
                 f": {fault.summary}" if fault.summary else ""

@@ -17,7 +17,6 @@ from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.coverage import slow_connects
 from crosswind.checkers.runs.leaderships import failovers, observed
-from crosswind.checkers.runs.maintained import MAINTENANCE
 from crosswind.checkers.runs.refuted import cuts_clients
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, count, seconds
@@ -26,8 +25,6 @@ if TYPE_CHECKING:
     from crosswind.checkers.online.table import CallTable
 
 NAME = "progress"
-# Nemeses that take a leader away from its followers.
-DEPOSING = ("partition", "pause", "kill", "stop")
 # Targets of `partition` after which a leader may still reach a majority.
 PARTIAL_CUTS = ("cut-one-link", "bridge", "ring")
 # If the host kept processes waiting for more than this share of the time, the system cannot be blamed.
@@ -37,7 +34,7 @@ BUSY = 0.1
 def progress(history: History) -> Verdict:
     from crosswind.checkers.online.stored import table_of  # with numpy
 
-    faults = [fault for fault in history.faults() if fault.took_effect and fault.nemesis != MAINTENANCE]
+    faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
     won = observed(history)
     changes = [it for it in won if it.time_ns > won[0].time_ns]
     calls = table_of(history)
@@ -67,7 +64,7 @@ def workload_progress(history: History) -> Verdict:
     """Judge one of several workloads by its part of the history. `progress` judges the leaders."""
     from crosswind.checkers.online.stored import table_of  # with numpy
 
-    faults = [fault for fault in history.faults() if fault.took_effect and fault.nemesis != MAINTENANCE]
+    faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
     return conclude(
         NAME,
@@ -96,13 +93,10 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
     damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
     damaged |= {node for fault in faults for node in fault.evidence.get("excused", ())}
     # A node that was started again but never became ready is stuck. No fault is in force there.
-    started = (
-        ("kill", "stop", "power-off", "upgrade", MAINTENANCE)
-        if history.facts.get("cluster") != "running"
-        else ()
-    )
+    starts_nodes = history.facts.get("cluster") != "running"
     in_force = still_harmed(history) or any(
-        fault.healed_ns is None and not (fault.nemesis in started and "is not ready" in fault.summary)
+        fault.healed_ns is None
+        and not (starts_nodes and _only_restarts(fault) and "is not ready" in fault.summary)
         for fault in faults
     )
     limit_ns = int(call["catch_up_s"] * NS_PER_S)
@@ -127,9 +121,13 @@ def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
     return anomalies, unknown
 
 
+def _only_restarts(fault: FaultWindow) -> bool:
+    return fault.does.restarts and {*fault.does.harms} <= {"processes", "unsynced"}
+
+
 def _damages(fault: FaultWindow) -> bool:
     """Return whether a node may refuse to serve for good after this fault."""
-    return fault.took_effect and fault.nemesis in ("bit-rot", "disk") and fault.target != "slow"
+    return fault.took_effect and "data" in fault.does.harms and fault.target != "slow"
 
 
 def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
@@ -164,7 +162,7 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
             return
         before = [node for at_ns, node in leaderships if at_ns <= fault.inject_ns]
         leading = _leading(history, fault.inject_ns) if history.facts.get("sharded") else before[-1:]
-        if fault.nemesis in DEPOSING and set(leading) & set(fault.nodes):
+        if fault.does.deposes and set(leading) & set(fault.nodes):
             hits.append(fault)
             taken_over |= any(at_ns > fault.inject_ns and node not in leading for at_ns, node in leaderships)
     if not hits or taken_over:
@@ -209,7 +207,7 @@ def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
         fault
         for fault in faults
         if fault.word not in facts.get("own_faults", ())  # what such a fault leaves possible is not known
-        and not fault.nemesis.startswith("crash-point")  # it ends at once
+        and not fault.does.at_points  # it ends at once
         and not cuts_clients(fault)  # its peers still hear the node, so none of them must take over
         and all(
             2 * hit < sizes[role] for role, hit in Counter(map(roles.get, _hit_during(fault, faults))).items()

@@ -52,9 +52,8 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
 
 def exposed(fault: FaultWindow) -> tuple[int, float]:
     """Return from when to when operations meet a fault. A crash at a point happens during its injection."""
-    at_point = fault.nemesis.startswith("crash-point")
     since_ns, until_ns = (
-        (fault.inject_ns, fault.healed_ns) if at_point else (fault.injected_ns, fault.heal_ns)
+        (fault.inject_ns, fault.healed_ns) if fault.does.at_points else (fault.injected_ns, fault.heal_ns)
     )
     return since_ns, float("inf") if until_ns is None else until_ns
 

@@ -51,7 +51,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Client, Clients, Slot
 from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
-from crosswind.nemesis import NEMESES
+from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import AT_CLIENTS, Facts, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance
@@ -75,8 +75,6 @@ CLUSTERS: dict[str, Backend] = {"start": SystemCluster, "compose": ComposeCluste
 # Fault lengths are made for a system that has a new leader within this time (nemesis/bursts.py).
 USUAL_FAILOVER_S = 0.6
 REHEARSAL_DEADLINE_S = 15.0
-# Faults that need several nodes only where a checker demands that the others go on.
-ALSO_ALONE = ("stop", "disk", "bit-rot", "clock")
 OF_PROCESSES = frozenset({"kill", "pause", "clock", "power", "disk", "disk-files", "throttle"})
 # {a target: the same for nodes without leaders}
 UNLED = {"leader": "one", "follower": "one", "isolate-leader": "isolate-random", "jump-leader": "jump-one"}
@@ -245,8 +243,9 @@ class Subject(System[Described]):
 
     def _check_aims(self, plan: Plan) -> None:
         """Refuse faults of processes, disks and clocks that could fall on a server which we have not started."""
-        for role, word in itertools.product(self.description.external, plan.fault_words):
-            name, _, aim = word.partition(":")
+        for role, (word, (name, aim)) in itertools.product(
+            self.description.external, plan.aimed_faults.items()
+        ):
             aims = (role,) if name == Upgrade.name else ("", role)  # it moves only nodes that have versions
             if name in NEMESES and NEMESES[name].needs & OF_PROCESSES and aim in aims:
                 raise PlanError(
@@ -291,7 +290,7 @@ class Subject(System[Described]):
             return Maintenance([*actions], [it for it, (_, takes) in actions.items() if "restart" in takes])
         if name == Upgrade.name:
             return self._upgrade()
-        if name not in ALSO_ALONE:
+        if not does_of(name).also_alone:
             return NEMESES[name]
         alone = copy.copy(NEMESES[name])
         vars(alone)["min_nodes"] = 1

@@ -17,8 +17,9 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from crosswind.harness.defaults import AUTO_RATE
-from crosswind.harness.hunt.space import CALM, OPT_IN, Space, fitted, has_keys
-from crosswind.nemesis import NEMESES
+from crosswind.harness.hunt.space import CALM, Space, fitted, has_keys
+from crosswind.nemesis import NEMESES, does_of
+from crosswind.nemesis.nemesis import Aimed
 from crosswind.reports.hunt.journal import (
     HOT_KEY,
     LARGE_VALUES,
@@ -34,26 +35,13 @@ from crosswind.system.loading import is_own
 T = TypeVar("T")
 CRASH_POINT = "crash-point"
 
-# Recovery and failover are the code that runs least in everyday use. TCP hides most of what happens to packets.
-FAULTS = {
-    "crash-point-power": 13.0,  # it loses most, and so finds soonest
-    "crash-point-kill": 11.5,
-    "partition": 10.5,
-    "upgrade": 9.0,
-    "rotate": 8.0,
-    **dict.fromkeys(("pause", "power-off", "clock"), 6.0),
-    **dict.fromkeys(("kill", "maintenance"), 5.0),
-    "churn": 4.0,
-    **dict.fromkeys(("crash-point-stall", "crash-point-error", "disk", "stop", "latency", "reset"), 2.5),
-    **dict.fromkeys((NO_FAULT, "loss", "duplicate", "reorder", "rate"), 1.5),
-}
 # A list shows every lost, stale, repeated or reordered write; a counter or an id shows few of them.
 WORKLOADS = {
     "append": 8.0,
     **dict.fromkeys(("register", "watch", "set"), 4.5),
     **dict.fromkeys(("counter", "bank", "lock", "unique-ids"), 1.5),
 }
-# The weights of all others of ours, of the user's own, and of those that --include adds.
+# The weights of our other workloads, of the user's own, and of those that --include adds.
 USUAL, OWN, INCLUDED = 3.0, 8.0, 20.0
 # {a fault's need: factors of the workloads that suit it}. Lists and sets show each write that a crash has lost.
 # A set overwrites nothing, so all of its files matter, and all of them must be handed over.
@@ -247,7 +235,7 @@ class Chooser:
             return len(group) < size and (needed_s <= share * room_s or len(group) < 2)
 
         faults = self._group(rng, scores, MOST_KINDS, fits)
-        faults.sort(key=lambda fault: fault.partition(":")[0] in OPT_IN)  # their damage stays
+        faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
         while not self._workloads(faults, nodes):
             faults.pop()
         wanted_s = max(USUAL_S, self._worthwhile_s, ROUNDS * turn_s * sum(costs[it] for it in faults))
@@ -262,7 +250,7 @@ class Chooser:
             return self._calm(rng, nodes)
         alone, at_points = self._space.alone, _family(fault) == CRASH_POINT
         ways = ["pair", "pair", "alone"] + ["long"] * (not at_points and self._cost(fault, nodes) != LIGHT)
-        begins_alone = not self._led[fault, nodes] and self._weight(fault, FAULTS) > FAULTS["pause"]
+        begins_alone = not self._led[fault, nodes] and self._weight(fault) > does_of("pause").hunt_weight
         way = (
             "alone"
             if begins_alone
@@ -361,13 +349,19 @@ class Chooser:
             return 1.0
         return SLOW if plan.needs & SLOW_NEEDS else 1.0 if plan.needs & OUTAGE_NEEDS else LIGHT
 
-    def _weight(self, word: str, weights: Mapping[str, float]) -> float:
+    def _weight(self, word: str) -> float:
         if word in self._space.options.include:
             return INCLUDED
-        return OWN if is_own(word) else weights.get(word.partition(":")[0], USUAL)
+        return (
+            OWN
+            if is_own(word)
+            else does_of(word).hunt_weight
+            if Aimed.parse(word).name in NEMESES
+            else WORKLOADS.get(word, USUAL)
+        )
 
     def _fault_weight(self, fault: str, nodes: int) -> float:
-        weight = self._weight(fault, FAULTS)
+        weight = self._weight(fault)
         weight *= WITHOUT_PEERS if fault in NEMESES and NEMESES[fault].min_nodes > nodes else 1
         weight *= NO_EFFECT ** self._in_vain[_family(fault)]
         for (name, _, count), times in self._failed.items():
@@ -383,7 +377,7 @@ class Chooser:
         suited = [SUITED[need] for need in SUITED if need in needs]
         for workload in space.workloads:
             if space.allows(Mix(workload, tuple(faults), nodes)):
-                weight = self._weight(workload, WORKLOADS) * math.prod(it.get(workload, 1) for it in suited)
+                weight = self._weight(workload) * math.prod(it.get(workload, 1) for it in suited)
                 together = sum(self._pairs[workload, fault, nodes] for fault in faults) / len(faults)
                 scores[workload] = weight / (1 + together) / (1 + self._uses[workload] / 6)
         for (name, workload, count), times in self._failed.items():
@@ -464,7 +458,7 @@ def _is_broad(mix: Mix) -> bool:
 
 
 def _family(fault: str) -> str:
-    return CRASH_POINT if fault.startswith(CRASH_POINT) else fault
+    return CRASH_POINT if does_of(fault).at_points else fault
 
 
 def _best(rng: Random, scores: Mapping[T, float]) -> T:

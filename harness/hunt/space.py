@@ -18,19 +18,22 @@ from crosswind.harness.planning import machines
 from crosswind.harness.planning.network import HOSTS
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.planning.shapes import applies
-from crosswind.nemesis import NEMESES
+from crosswind.nemesis import NEMESES, does_of, having
+from crosswind.nemesis.does import declared
+from crosswind.nemesis.nemesis import Aimed
+from crosswind.nemesis.network.partition import Partition
+from crosswind.nemesis.process.kill import Kill
+from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import LARGE_VALUES, LONG_FAULTS, SHAPE_FIELDS, Mix, Options, Outcome
 from crosswind.reports.hunt.names import NO_FAULT, harms
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import FAULT, WORKLOAD, Kind, LoadError, is_own, load, name_of
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 
-# Few systems promise to survive these.
-OPT_IN = ("bit-rot", "corrupt")
-# These only mix other nemeses, which a hunt does itself.
-MIXERS = ("swarm", "crash-point")
 # These hit parts that no user's system has.
-OF_THE_ORCHESTRATOR = ("cloud", "gateway", "minio", "trigger")
+OF_THE_ORCHESTRATOR = tuple(
+    name for name, it in NEMESES.items() if "services" in declared(it).harms or "trigger" in it.needs
+)
 CALM = (NO_FAULT,)
 DISKS = "faults of disks"
 
@@ -88,13 +91,15 @@ class Space:
         self.groups = machines.groups(options.ssh, max(self.nodes)) if options.ssh else []
         self._check_groups(self._plan_of(NO_FAULT, max(self.nodes)))
         self._supported = self._supported_on(self._plan_of(NO_FAULT).network)
-        faults = [*options.nemeses] or [name for name in self._supported if name not in MIXERS] + own_faults
+        faults = [*options.nemeses] or [
+            name for name in self._supported if not does_of(name).mixes
+        ] + own_faults
         faults += [word for word in options.include if word not in added]
         for fault in self._wanted([NO_FAULT, *faults]):
             self._add_fault(fault)
         self.faults = [*dict.fromkeys(fault for fault, _ in self.alone)]
         self.known_workloads = [*dict.fromkeys([*self.workloads, *own_workloads, *added, *WORKLOADS])]
-        aimed = {word.partition(":")[0] for word in (*self.faults, *self._unfit) if not is_own(word)}
+        aimed = {Aimed.parse(word).name for word in (*self.faults, *self._unfit) if not is_own(word)}
         others = [word for word in (*faults, *own_faults, *NEMESES) if word not in aimed]
         self.known_faults = [
             it for it in dict.fromkeys([*self.faults, *self._unfit, *others]) if it != NO_FAULT
@@ -131,7 +136,7 @@ class Space:
                 len(self.faults) > 1 if word == LONG_FAULTS else applies(SHAPE_FIELDS[word], self.workloads)
             )
             return "" if fits else "no workload or fault of this hunt takes it"
-        if word in MIXERS:
+        if word in NEMESES and does_of(word).mixes:
             return "it only mixes other faults"
         of_others = word in OF_THE_ORCHESTRATOR or (word in NEMESES and NEMESES[word].on != "nodes")
         return (
@@ -226,7 +231,7 @@ class Space:
         for where, words in (
             ("--without", self.options.without),
             ("not_promised", self.system.options.not_promised),
-            ("--include", [word.partition(":")[0] for word in self.options.include if not is_own(word)]),
+            ("--include", [Aimed.parse(word).name for word in self.options.include if not is_own(word)]),
         ):
             for word in words:
                 is_count = where != "--include" and re.fullmatch(r"nodes=\d+", word)
@@ -251,7 +256,7 @@ class Space:
                 self.left_out[word] = "left out by --without"
             elif _names(word) & (unpromised - {*self.options.include}):
                 self.left_out[word] = "the system's class has it in not_promised"
-            elif word in OPT_IN:
+            elif does_of(word).opt_in:
                 self.left_out[word] = "few systems promise to survive it; add it with --include"
         return [word for word in dict.fromkeys(words) if word not in self.left_out]
 
@@ -325,8 +330,8 @@ def _names(word: str) -> set[str]:
     if word not in NEMESES:
         return {word, name_of(word)}
     needs = NEMESES[word].needs
-    names = {word, *harms([word]), *(mixer for mixer in MIXERS if word.startswith(mixer))}
-    return names | {name for name in ("kill", "partition") if NEMESES[name].needs <= needs and word != "stop"}
+    names = {word, *harms([word]), *(mixer for mixer in having("mixes") if word.startswith(mixer))}
+    return names | {it.name for it in (Kill, Partition) if it.needs <= needs and word != Stop.name}
 
 
 def _is_workload(word: str) -> bool:

@@ -57,7 +57,7 @@ class BackToBack(Injector):
         plan: Plan,
         after_step: Callable[[], Awaitable[None]],
     ) -> None:
-        known = plan.faults()
+        known, self._aimed = plan.faults(), plan.aimed_faults
         super().__init__(
             () if isinstance(turns, Turns) else turns,
             cluster,
@@ -148,7 +148,7 @@ class BackToBack(Injector):
                     skipped = True
                     continue
                 # What a user's own fault does, and so when it has had its effect, is not known.
-                is_own = word.partition(":")[0] not in NEMESES
+                is_own = self._aimed[word].name not in NEMESES
                 turn = turns.next(word, long=is_own or is_again or (not is_first and turns.is_long()))
                 left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
                 numbered = replace(turn.inject, number=next(self._numbers))
@@ -161,7 +161,7 @@ class BackToBack(Injector):
 
     def _expected_s(self, word: str) -> float:
         """Estimate how long a turn takes."""
-        needs = self._nemesis(word.partition(":")[0]).needs
+        needs = self._nemesis(self._aimed[word].name).needs
         failovers = 2 if needs & _SLOW else bool(needs & _OUTAGES)
         return self._took_s.get(word, failovers * (self._failover_s + SLACK_S) + LINGER_S)
 

@@ -31,7 +31,7 @@ from crosswind.harness.defaults import (
 from crosswind.harness.errors import PlanError, known
 from crosswind.harness.planning import shapes
 from crosswind.nemesis import AIMABLE, NEMESES
-from crosswind.nemesis.nemesis import Nemesis, Step
+from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
@@ -140,9 +140,9 @@ class Plan:
             raise PlanError(str(error)) from None
         roles = self.subject.roles(self)
         object.__setattr__(self, "nodes", len(roles))
-        for word in self.fault_words:
+        for word, (name, aim) in self.aimed_faults.items():
             aims = dict.fromkeys([*roles.values(), *roles])
-            if ":" in word and word.partition(":")[2] not in aims:
+            if word != name and aim not in aims:
                 raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
         self._check_numbers()
         self._check_shape()
@@ -156,10 +156,10 @@ class Plan:
 
     def _check_nemeses(self) -> None:
         for word in self.nemeses:
-            name, aimed, _ = word.partition(":")
+            name = Aimed.parse(word).name
             if not is_own(word):
                 known("nemesis", name, NEMESES)
-                if aimed and name not in AIMABLE:
+                if word != name and name not in AIMABLE:
                     raise PlanError(
                         f"--nemesis={word}: {name} cannot be aimed; these can: {', '.join(AIMABLE)}"
                     )
@@ -242,7 +242,7 @@ class Plan:
 
     def faults(self) -> dict[str, Nemesis]:
         """Return {name: nemesis} for one run."""
-        ours = [word.partition(":")[0] for word in self.nemeses if not is_own(word)]
+        ours = [Aimed.parse(word).name for word in self.nemeses if not is_own(word)]
         return {name: self.subject.nemesis(name) for name in ours} | self._own_faults()
 
     def _own_faults(self) -> dict[str, Nemesis]:
@@ -252,6 +252,11 @@ class Plan:
     def fault_words(self) -> list[str]:
         """Return the nemeses as schedules and histories name them: a name, and an aim if there is one."""
         return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
+
+    @property
+    def aimed_faults(self) -> dict[str, Aimed]:
+        """Return the name and the aim of each of `fault_words`."""
+        return {word: Aimed.parse(word) for word in self.fault_words}
 
     def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
         """Return the nemeses of a plan like this one that has only these steps."""

@@ -10,13 +10,12 @@ from typing import Any
 
 from crosswind.harness.errors import PlanError
 from crosswind.nemesis import AIMABLE, NEMESES
+from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import AT_CLIENTS, CLIENT, Adaptive, Cluster, Link, Nemesis, Setting, Step
-from crosswind.nemesis.network.packets import PacketNemesis
 from crosswind.nemesis.schedule import ScheduleError, from_json, lacking, to_json
 
 # A role or a node, or several.
 Names = str | Collection[str]
-_OF_LINKS = ("partition", "latency", "reset", "lose-reply", "delay-request")
 _OF_DISKS = frozenset({"power", "disk", "disk-files"})
 # The targets that hit what a step is aimed at, the best first.
 _AIMED = ("all", "all-isolated", "one", "errors")
@@ -73,7 +72,9 @@ class Steps:
         name, options = nemesis.name, dict(options)
         if nemesis.needs & _OF_DISKS and not self._disks:
             raise PlanError(f"{name} needs disks that can fail; use crosswind.start(…, disks=True)")
-        of_links = name in _OF_LINKS or isinstance(nemesis, PacketNemesis)
+        of_links = (
+            declared(nemesis).harms in ({"links"}, {"connections"}) and "elections" not in nemesis.needs
+        )
         if of_links and CLIENT in _listed(source) and target == "":
             target = list(self._cluster.nodes)
         if target != "":

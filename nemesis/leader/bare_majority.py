@@ -66,6 +66,7 @@ class BareMajority(BaseNemesis):
         started = await cluster.start_nodes(up)
         force.hear(up, "down")
         left = tuple(node for node in victims if node not in up)
+        force.begin_span(step.number, left, "dead")
         complaints = not_gone(killed, victims) + not_replaced(killed, started, up) + doubted(mended, links)
         if victims != everyone:
             complaints.append("not all nodes were up to be killed")

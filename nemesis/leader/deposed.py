@@ -92,6 +92,7 @@ class Deposed(BaseNemesis):
         force.injected[step.number] = replace(cut, crashed=victims)
         force.silence(victims, "down")
         killed = await cluster.kill(victims, lose_unsynced=step.options["lose_unsynced"])
+        force.begin_span(step.number, victims, "dead")
         force.mend(links)
         facts = await cluster.mend(links)
         quiet = [link for link in links if link[0] in silenced() or link[0] == victims[0]]

@@ -6,6 +6,7 @@ what the first one has promised: entries, terms and votes.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
@@ -75,9 +76,13 @@ class Rotate(BaseNemesis):
             force.silence(victims, "down")
             complaints += not_gone(await cluster.kill(victims, lose_unsynced=False), victims)
             if turn:
+                force.begin_span(step.number, ring, "dead")
+                await asyncio.sleep(DOWN_S)  # a client that is served now shows that the kills missed
+                force.end_span(step.number)
                 await cluster.launch(majority)
                 force.hear(majority, "down")
             rotation.up = majority
+            force.begin_span(step.number, sorted({*ring} - {*majority}), "dead")
             if not await rotation.serves(START_S + 2 * cluster.leader_deadline_s):
                 break
             served.append(" and ".join(majority))

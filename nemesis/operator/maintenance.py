@@ -93,7 +93,7 @@ class Maintenance(BaseNemesis):
             return evidence
         given = {word: cluster.node(nodes[0]) for word, nodes in chosen.items()}
         given |= {"nodes": [*map(cluster.node, cluster.nodes)], "rng": Random(step.options["seed"])}
-        given["restart"] = restart = Restart(cluster)
+        given["restart"] = restart = Restart(cluster, step.number)
         hit = tuple(nodes[0] for nodes in chosen.values()) or tuple(cluster.nodes)
         action = partial(function, **{word: given[word] for word in takes})
         force.injected[step.number] = asyncio.create_task(_run(cluster, name, action, hit, restart))

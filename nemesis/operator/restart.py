@@ -13,6 +13,9 @@ from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Cluster
 from crosswind.nemesis.targets import free
 
+# A node stays down for so long, so that clients can show whether the restart missed the process that serves.
+DOWN_S = 0.2
+
 
 class CanCall(Cluster, Protocol):
     async def call(self, function: Callable[..., Any], *arguments: Any) -> Any:
@@ -26,7 +29,8 @@ class NotRestarted(Exception):
 class Restart:
     """What one call of a user's method restarts nodes with. restarted: the nodes so far, once for each time"""
 
-    def __init__(self, cluster: CanCall) -> None:
+    def __init__(self, cluster: CanCall, step: int = -1) -> None:
+        self._step = step
         self._cluster, self._loop = cluster, asyncio.get_running_loop()
         self.restarted: list[str] = []
         self._tasks: list[asyncio.Task[str]] = []
@@ -100,6 +104,9 @@ class Restart:
             force.hear([node], "down")
             raise
         try:
+            force.begin_span(self._step, [node], "dead" if kill else "stopped")
+            await asyncio.sleep(DOWN_S)
+            force.end_span(self._step)  # while_down may start the program by itself
             if while_down is not None:
                 await self._cluster.call(while_down)
         finally:

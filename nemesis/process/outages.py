@@ -77,6 +77,7 @@ async def take_down(
     force.injected[step.number] = conclude(nodes, {}, [f"the fault failed before the nodes were {how}"], "")
     force.silence(nodes, "down")
     facts = await end(nodes)
+    force.begin_span(step.number, nodes, "dead" if how == "killed" else how)
     proof = "; ".join(filter(None, (f"{how}: {', '.join(nodes)}", tell(facts))))
     if step.options.get("lose_unsynced") and all("lost_bytes" in fact for fact in facts.values()):
         lost_bytes = sum(facts.get(node, {}).get("lost_bytes", 0) for node in nodes)
@@ -108,6 +109,7 @@ async def hold_still(cluster: _Pauses, step: Step, chosen: Chosen) -> Evidence:
     force.injected[step.number] = conclude(nodes, {}, ["the pause failed"], "")
     force.silence(nodes, "paused")
     facts = await cluster.pause(nodes)
+    force.begin_span(step.number, nodes, "paused")
     complaints, proof = not_stopped(facts, nodes), f"paused: {', '.join(nodes)}"
     evidence = conclude(nodes, {"paused": facts}, complaints, proof, chosen.note)
     force.injected[step.number] = evidence

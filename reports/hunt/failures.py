@@ -8,7 +8,6 @@ from dataclasses import replace
 
 from crosswind.checkers.history import Call
 from crosswind.checkers.verdict import Anomaly
-from crosswind.nemesis import NEMESES
 from crosswind.reports import words
 from crosswind.reports.findings import Finding
 from crosswind.reports.hunt.journal import Failure
@@ -53,8 +52,8 @@ def _likeliest(run: Run, finding: Finding, before: Mapping[int, str]) -> int | N
         if loss is not None
         and fault.step in before
         and (fault.healed_ns or math.inf) >= loss.start_ns
-        and fault.nemesis in NEMESES
-        and NEMESES[fault.nemesis].needs & {"kill", "members"}
+        and fault.does.restarts
+        and "processes" in fault.does.harms
     ]
     return next(reversed(ending or [*before]), None)
 

@@ -9,6 +9,8 @@ from fnmatch import fnmatchcase
 from msgspec import Struct
 
 from crosswind.checkers.verdict import Anomaly
+from crosswind.nemesis import does_of
+from crosswind.nemesis.nemesis import Aimed
 from crosswind.reports.rules import FAILED_CHECK
 
 NO_FAULT = "none"
@@ -19,13 +21,6 @@ _KINDS = {
     "no-recovery": "node-stuck",
 }
 _SYMPTOMS = {kind: symptom for symptom, kinds in _KINDS.items() for kind in kinds.split()}
-# A crash point is a well-timed fault of another kind.
-_HARMS = {
-    "crash-point-kill": "kill",
-    "crash-point-power": "power-off",
-    "crash-point-stall": "disk",
-    "crash-point-error": "disk",
-}
 _WORDS_OF_A_CRASH = 6
 
 
@@ -84,8 +79,8 @@ def is_excluded(name: Name, workload: str, patterns: Iterable[str]) -> bool:
 
 def harms(nemeses: Iterable[str]) -> tuple[str, ...]:
     """Return nemeses as names list them: sorted, without aims, and crash points by their harm."""
-    names = (word.partition(":")[0].replace(" ", "-") for word in nemeses)
-    return tuple(sorted({_HARMS.get(name, name) for name in names}))
+    names = (Aimed.parse(word).name.replace(" ", "-") for word in nemeses)
+    return tuple(sorted({does_of(name).counts_as or name for name in names}))
 
 
 def workloads_in(word: str) -> tuple[str, ...]:

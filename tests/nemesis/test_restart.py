@@ -18,6 +18,11 @@ from crosswind.nemesis.own import OwnFault
 from tests.nemesis.fake import NODES, FakeCluster, step
 
 
+@pytest.fixture(autouse=True)
+def no_time_down(monkeypatch):
+    monkeypatch.setattr("crosswind.nemesis.operator.restart.DOWN_S", 0)
+
+
 def carry_out(way, method, cluster=None):
     """Return the evidence of one action or one fault, and the cluster."""
     cluster, calls = cluster or FakeCluster(), Calls()

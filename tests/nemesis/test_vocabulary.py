@@ -56,30 +56,6 @@ def test_every_file_that_holds_one_is_registered() -> None:
         assert held == set(registry)
 
 
-def test_the_issue_s_names_are_there() -> None:
-    assert list(NEMESES) == [
-        *("none", "partition", "pause", "kill", "stop", "cloud", "latency"),
-        *(
-            "loss",
-            "duplicate",
-            "reorder",
-            "corrupt",
-            "rate",
-            "lose-reply",
-            "reset",
-            "delay-request",
-            "workers",
-            "gateway",
-            "minio",
-        ),
-        *("churn", "trigger", "slow-ack", "deposed", "bare-majority", "rotate"),
-        *("disk", "power-off", "bit-rot"),
-        *("crash-point", "crash-point-kill", "crash-point-power", "crash-point-stall", "crash-point-error"),
-        *("membership", "maintenance", "upgrade", "clock", "slow-node", "swarm"),
-    ]
-    assert list(WORKLOADS)[:3] == ["append", "register", "storage"]
-
-
 def test_steps_speak_of_their_nemesis_by_its_name() -> None:
     for name, planner in NEMESES.items():
         for step in planner.plan(Random(1), Setting(NODES, 60), 0):

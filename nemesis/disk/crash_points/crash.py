@@ -247,6 +247,7 @@ class Crash:
                 if harm == POWER
                 else cluster.kill(self._hit, lose_unsynced=False)
             )
+            self._force.begin_span(self._step.number, self._hit, "dead")
             proof += f": {', '.join(self._hit)}"
             if harm == POWER:
                 proof += f"; {tell_lost(gone)}"

@@ -1,0 +1,9 @@
+"""The lists of faults that earlier releases offered. Crosswind itself reads each fault's `does`."""
+
+from crosswind.nemesis import NEMESES, having
+from crosswind.nemesis.does import declared
+
+OUTAGES = tuple(name for name in having("outage") if NEMESES[name].on == "nodes")
+BEGIN_WITH_LEADER, ALSO_ALONE = having("begins_with_leader"), having("also_alone")
+OPT_IN, MIXERS = having("opt_in"), having("mixes")
+FAULTS = {name: declared(fault).hunt_weight for name, fault in NEMESES.items()}
