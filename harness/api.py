@@ -10,7 +10,7 @@ from typing import Any, Literal, cast
 from crosswind.checkers.shared import AND
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.arguments import CheckLike, FaultLike, SystemLike, WorkloadLike, checks_keywords
-from crosswind.harness.defaults import CONCURRENCY, NODES, RATE, TIME_LIMIT_S, seed_of_test
+from crosswind.harness.defaults import CONCURRENCY, seed_of_test
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.network import HOSTS, machines_of_session, move_test, of_session
 from crosswind.harness.planning.plan import Plan, subject
@@ -30,9 +30,9 @@ def run(
     checks: CheckLike | Collection[CheckLike] = (),
     seed: int | None = None,
     shrink: bool = False,
-    nodes: int = NODES,
-    time_limit_s: float = TIME_LIMIT_S,
-    rate: float | Literal["auto"] = RATE,
+    nodes: int | None = None,
+    time_limit_s: float | None = None,
+    rate: float | Literal["auto"] | None = None,
     concurrency: int = CONCURRENCY,
     consistency: str | Collection[str] | None = None,
     schedule: str | Path | None = None,
@@ -63,9 +63,9 @@ def run(
     checks:       functions that judge the history, besides the workload's own check
     seed:         decides every random choice; None: that of `--seed`, or a drawn one
     shrink:       after a failure, look for the fewest faults that still show it
-    nodes:        how many, unless the system decides
-    time_limit_s: how long the load and the faults last; longer if a fault needs more time
-    rate:         operations a second, of all clients together; "auto": as many as cost a third of a core
+    nodes:        how many; None: 3, unless the system decides
+    time_limit_s: how long the load and the faults last, or as one fault needs; None: 12, or enough for three faults
+    rate:         operations a second, of all clients together; "auto": as many as cost a third of a core; None: 80
     concurrency:  how many clients work at a time
     consistency:  the models that the workload `txn` must satisfy; None: as the system says, or strict-serializable
     schedule:     a file with faults and their times, or a run directory; it replaces `nemesis`
@@ -96,9 +96,9 @@ def run(
             seed_of_test() if seed is None else seed,
             system=word,
             checks=_words(checks),
-            nodes=nodes,
-            time_limit_s=time_limit_s,
-            rate=rate,
+            nodes=cast(int, nodes),  # the plan fills in these three
+            time_limit_s=cast(float, time_limit_s),
+            rate=cast(float, rate),
             concurrency=concurrency,
             consistency=cast("str | None", consistency),  # the plan joins several names
             schedule=None if schedule is None else str(schedule),

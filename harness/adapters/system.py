@@ -171,7 +171,7 @@ class Subject(System[Described]):
         least = max(nemesis.min_nodes for nemesis in plan.faults().values())
         if self.description.nodes is not None or self.description.parts:
             has = f"it has {len(roles)} node{'s' * (len(roles) > 1)}: {', '.join(roles)}"
-            if plan.nodes not in (NODES, len(roles)):
+            if "nodes" not in plan.not_given and plan.nodes != len(roles):
                 raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}")
             if len(roles) < least:
                 raise PlanError(f"--nemesis={','.join(plan.nemeses)} needs {least} nodes or more, but {has}")

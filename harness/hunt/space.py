@@ -12,7 +12,7 @@ from msgspec.structs import asdict, replace
 
 from crosswind.clusters.user.backends.running import RunningCluster
 from crosswind.harness.adapters.system import Subject, backend_of, supported
-from crosswind.harness.defaults import NODES, TIME_LIMIT_S
+from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
 from crosswind.harness.planning.network import HOSTS
@@ -43,8 +43,6 @@ def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
     if options.consistency and not TRANSACTIONAL.isdisjoint(mix.workloads):
         more["consistency"] = ",".join(options.consistency)
     more |= asdict(mix) | {"may_skip": mix.back_to_back}
-    if mix.time_limit_s == TIME_LIMIT_S:  # a plan takes the default for "as long as its faults need"
-        more["time_limit_s"] -= 0.1
     return Plan(
         system=options.system, checks=options.checks, network=options.network, ssh=options.ssh, **more
     )

@@ -52,6 +52,9 @@ LAST_S = 0.5
 MOST_NAMED = 6
 # {a field: its option}, where they differ
 _OPTIONS = {"time_limit_s": "time-limit", "checks": "check", "quiet_s": "quiet-time"}
+# These fields take None for "not given", and then hold the usual value, which a run may adapt to its system.
+_USUAL: dict[str, Any] = {"time_limit_s": TIME_LIMIT_S, "rate": RATE, "nodes": NODES}
+_NOT_GIVEN: Any = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,16 +88,17 @@ class Plan:
     first_key:    the number in the name of the first key; None: drawn from the seed
     value_bytes:  the size of the largest values of registers; 0: they are integers
     quiet_s:      how long nothing asks the nodes before the final reads
+    not_given:    those of time_limit_s, rate and nodes that were None. Copies and stored plans remember that here
     """
 
     workload: str
     nemeses: tuple[str, ...]
     seed: int
     cluster: str = "local"
-    time_limit_s: float = TIME_LIMIT_S
-    rate: float | Literal["auto"] = RATE
+    time_limit_s: float = _NOT_GIVEN
+    rate: float | Literal["auto"] = _NOT_GIVEN
     concurrency: int = CONCURRENCY
-    nodes: int = NODES
+    nodes: int = _NOT_GIVEN
     mutant: str | None = None
     attach: bool = False
     system: str = ORCHESTRATOR
@@ -113,8 +117,10 @@ class Plan:
     ssh: str | None = field(default=None, kw_only=True)
     stretch: float = field(default=1.0, kw_only=True)
     may_skip: bool = field(default=False, kw_only=True, compare=False)
+    not_given: tuple[str, ...] = field(default=(), kw_only=True)
 
     def __post_init__(self) -> None:
+        self._fill_in()
         for name in ("seed", "time_limit_s", "rate", "concurrency", "nodes", "client_processes", "stretch"):
             if not isinstance(value := getattr(self, name), Real) and (name, value) != ("rate", AUTO_RATE):
                 raise PlanError(f"{name}={value!r}: expected a number")
@@ -140,6 +146,7 @@ class Plan:
             raise PlanError(str(error)) from None
         roles = self.subject.roles(self)
         object.__setattr__(self, "nodes", len(roles))
+        object.__setattr__(self, "not_given", tuple(name for name in self.not_given if name != "nodes"))
         for word, (name, aim) in self.aimed_faults.items():
             aims = dict.fromkeys([*roles.values(), *roles])
             if word != name and aim not in aims:
@@ -153,6 +160,14 @@ class Plan:
             )
         object.__setattr__(self, "network", self.subject.network(self))
         self.subject.check(self)
+
+    def _fill_in(self) -> None:
+        """Replace None by the usual values. A value that a copy or a schedule has changed counts as given."""
+        missing = [name for name in _USUAL if getattr(self, name) is None]
+        for name in missing:
+            object.__setattr__(self, name, _USUAL[name])
+        usual = [name for name in _USUAL if getattr(self, name) == _USUAL[name]]
+        object.__setattr__(self, "not_given", tuple(it for it in usual if it in (*missing, *self.not_given)))
 
     def _check_nemeses(self) -> None:
         for word in self.nemeses:
@@ -179,6 +194,7 @@ class Plan:
         steps = self.steps
         object.__setattr__(self, "nemeses", self.nemeses_of(steps))
         object.__setattr__(self, "time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
+        self._fill_in()
 
     def check_faults(self, check_disks: Callable[[], None]) -> None:
         """Raise PlanError, with the remedy, if this machine does not permit one of the faults."""
@@ -299,15 +315,15 @@ class Plan:
     @property
     def least_rate(self) -> float:
         """Return the rate; of an automatic one, that at which it begins."""
-        if not isinstance(self.rate, str) and self.rate != RATE:
+        if not isinstance(self.rate, str) and "rate" not in self.not_given:
             return self.rate
         # The default grows with the clients of many workloads.
         return max(RATE, RATE * len(self.workloads) * shapes.CLIENTS_A_WORKLOAD // CONCURRENCY)
 
     @property
     def has_time_limit(self) -> bool:
-        """Return whether another time than the default was asked for."""
-        return self.time_limit_s != TIME_LIMIT_S
+        """Return whether a time was asked for."""
+        return "time_limit_s" not in self.not_given
 
     @property
     def length_s(self) -> float:
@@ -377,7 +393,8 @@ class Plan:
             name = _option(option.name)
             if name == "consistency" and "," in (value or ""):
                 name = "consistency-models"  # to --consistency, a comma asks for another run
-            if not option.compare or (name == "network" and self.ssh):
+            is_usual = option.name in ("not_given", *self.not_given) or (name, value) == ("nodes", NODES)
+            if is_usual or not option.compare or (name == "network" and self.ssh):
                 continue
             if option.default is False:
                 words += [flag(name)] * bool(value)
@@ -388,12 +405,13 @@ class Plan:
     def to_json(self) -> dict[str, Any]:
         plan = asdict(self) | {"nemeses": [*map(str, self.nemeses)], "checks": [*map(str, self.checks)]}
         del plan["tried"]
-        return plan
+        return plan | {"not_given": [*self.not_given]}
 
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
         """Raises PlanError, or TypeError for a plan of another version."""
-        plan = {"network": "proxies", **plan}  # older plans do not say it
+        # Older plans do not say these. In them, a usual value stood for "not given".
+        plan = {"network": "proxies", "not_given": [*_USUAL], **plan}
         if plan.get("system", ORCHESTRATOR) != ORCHESTRATOR and shapes.applies(
             "first_key", [plan.get("workload", "")]
         ):

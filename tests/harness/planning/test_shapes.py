@@ -59,6 +59,7 @@ def test_each_workload_gets_four_clients_and_their_share_of_the_default_rate():
     made = plan("register+append+set+counter+unique-ids")
     assert (made.concurrency, made.least_rate) == (20, 133)
     assert replace(made, rate=10).least_rate == 10
+    assert replace(made, rate=80, not_given=()).least_rate == 80
 
 
 @pytest.mark.parametrize(
