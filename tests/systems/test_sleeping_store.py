@@ -92,9 +92,9 @@ def run(system, fault, runs):
     try:
         plan = Plan("set", (word,), 1, system=word_of(system), time_limit_s=4, rate=200, network="proxies")
     except PlanError as error:
-        if not NEMESES[word].needs & {"power", "disk"} and "disk-files" not in NEMESES[word].needs:
+        if not NEMESES[word].needs & {"power", "disk", "disk-files"}:
             raise
-        lacking("fuse", "disks", error)
+        lacking("disk", "a disk that can lose power", error)
     result = run_plan(plan, runs)
     return result.validity, "; ".join(it.summary for it in result.verdicts if it.valid is not Validity.YES)
 
