@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from crosswind.checkers.op import NEMESIS, Call, Op, OpType, Value
 from crosswind.checkers.released_faults import released
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.table import Calls, Table
 
 __all__ = [
@@ -92,11 +93,7 @@ class History:
     worker_states: the leader's view of the workers, in order of time: time_ns, node, workers: {id: status}
     lag:          the host's lag as a separate process measured it: (time_ns, lag_ns), the end of a delay and
                   how long it was, if over 5 ms; delays of the processor and of the disk may overlap
-    facts:        of the run itself: "nodes" (control-plane), "workers", "nemeses" (names of those planned),
-                  "starts" ({node: boots the harness started}), "events" ({node: [how many events each boot
-                  had left when they were collected]}), "phases" ({name: time_ns}: "start", "load",
-                  "heal", "recovered", "final", "end"), "final_reads" ({"wanted", "answered"}), "exits"
-                  (unexpected ends of processes: node, time_ns, code)
+    facts:        of the run itself
     by_time:      makes the same history in the order of its operations' times, for a file whose lines stand
     in
                   an order that contradicts these; None for any other. Raises HistoryError
@@ -107,7 +104,7 @@ class History:
     observations: Sequence[dict[str, Any]] = ()
     worker_states: Sequence[dict[str, Any]] = ()
     lag: Sequence[tuple[int, int]] = ()
-    facts: dict[str, Any] = field(default_factory=dict)
+    facts: RunFacts = field(default_factory=RunFacts)
     by_time: Callable[[], History] | None = field(default=None, compare=False, repr=False)
 
     def calls(self) -> Iterator[Call]:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from typing import cast
 
 from crosswind.checkers.history import NEMESIS, History, Op
+from crosswind.checkers.run_facts import RunFacts
 
 # Between the names of workloads in a plan.
 AND = "+"
@@ -33,7 +35,7 @@ def part_of(history: History, workload: str) -> History:
             for op in history.ops
             if op.process == NEMESIS or op.f.startswith(prefix)
         ]
-        facts = {name: value for name, value in history.facts.items() if name not in _OF_THE_WHOLE}
+        facts = cast(RunFacts, {name: it for name, it in history.facts.items() if name not in _OF_THE_WHOLE})
         kept[workload] = replace(history, ops=ops, facts=facts | history.facts["workloads"][workload])
         vars(kept[workload])["_whole"] = history
     return kept[workload]

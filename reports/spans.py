@@ -97,8 +97,8 @@ def _seen_roles(measured: Measured, node: str) -> list[Span]:
     ended = [(w.injected_ns, w.heal_ns or measured.end_ns) for w, state in harm if state == "down"]
     ended += [
         (it["time_ns"], it["time_ns"] + 1)
-        for ends in ("exits", "restarts")
-        for it in measured.history.facts.get(ends) or []
+        for ends in (measured.history.facts.get("exits"), measured.history.facts.get("restarts"))
+        for it in ends or []
         if it["node"] == node
     ]
     paused = [(w.injected_ns, fault_end_ns(measured, w)) for w, state in harm if state == "paused"]

@@ -44,6 +44,7 @@ from crosswind.checkers.formats.times import Time, find_clock, nanoseconds, time
 from crosswind.checkers.history import NEMESIS, History, HistoryError
 from crosswind.checkers.memory import MEMORY
 from crosswind.checkers.op import NamedProcess
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.table import OPEN, Table, grows
 
 Order = Literal["lines", "time"]
@@ -368,7 +369,7 @@ class _Timeline:
             _types(self._times) <= {int}
             and min(self._times[:1] if operations.times_grow else self._times, default=0) >= 0
         )
-        self._facts: dict[str, Any] = {"nemesis_ops": len(self._nemesis)}
+        self._facts: RunFacts = {"nemesis_ops": len(self._nemesis)}
         if nil_reads:
             self._facts["nil_reads"] = nil_reads
         if marked := operations.final_reads():
@@ -424,7 +425,7 @@ class _Timeline:
         """Return the history in this order; None: that of the lines."""
         ours = self._operations
         if not ours.process:
-            return History(facts=dict(self._facts))
+            return History(facts=self._facts.copy())
         what = (ours.type, ours.f, ours.value, ours.node, ours.error)
         columns: Iterable[Sequence[Any]] = (ours.indices(), self._times, ours.process, *what)
         if arrangement is not None:
@@ -435,7 +436,7 @@ class _Timeline:
             last = max(process)
             new = {n: NamedProcess(last - n, name) if name else last - n for n, name in ours.renamed.items()}
             process = [new.get(number, number) for number in process]
-        facts = dict(self._facts)
+        facts = self._facts.copy()
         if self._nemesis:
             in_lines = arrangement is None or not self._timed
             at_the_end = times[-1] + 1

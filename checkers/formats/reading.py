@@ -14,7 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from crosswind.checkers.formats.bulk import collector_paused
 from crosswind.checkers.formats.edn import place
@@ -28,6 +28,7 @@ from crosswind.checkers.formats.tables import is_table, read_table
 from crosswind.checkers.formats.text_lines import is_history_txt, is_log, read_history_txt, read_log
 from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.memory import MEMORY
+from crosswind.checkers.run_facts import RunFacts
 
 # Operations take ten times the memory of their text. Larger histories are kept as a run's columns.
 MAX_BYTES = 500_000_000
@@ -164,13 +165,13 @@ def _read_folder(path: Path, format: str | None, order: Order | None, compact: b
     raise HistoryError(f"{path}: a folder without a history; expected columns/ or {', '.join(_IN_FOLDERS)}")
 
 
-def _facts(path: Path) -> dict[str, Any]:
+def _facts(path: Path) -> RunFacts:
     """Return the facts in a run's record; none if it is missing or cut short."""
     try:
         facts = loads(content(path)).get("facts")
     except (OSError, ValueError, AttributeError):
         return {}
-    return facts if isinstance(facts, dict) else {}
+    return cast(RunFacts, facts) if isinstance(facts, dict) else {}
 
 
 def _text(path: Path) -> str:

@@ -36,6 +36,7 @@ from crosswind.checkers.formats.json_text import content, loads
 from crosswind.checkers.formats.jsonl import parse_ops, read_records, write_ops
 from crosswind.checkers.history import History, HistoryError, Op
 from crosswind.checkers.raft.events import load_events
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.verdict import Anomaly, Dependency, Validity, Verdict, worst
 from crosswind.reports.stored import secret_places
 from crosswind.reports.stored.host import host_facts
@@ -255,7 +256,7 @@ def _run(path: Path, read: Callable[[Path, bool], Sequence[Op]]) -> Run:
             observations=_read_dicts(path / "observations.jsonl", torn=torn),
             worker_states=_read_dicts(path / "worker_states.jsonl"),
             lag=_read_lag(path / "nodes" / "lag.jsonl"),
-            facts=meta.get("facts") or {},
+            facts=meta.get("facts") or RunFacts(),
         )
     except HistoryError as error:
         raise RecordError(str(error)) from None

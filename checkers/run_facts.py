@@ -1,0 +1,80 @@
+"""The facts of a run: what checkers and reports know beside its operations. run.json stores them."""
+
+from __future__ import annotations
+
+from typing import Any, TypedDict
+
+_Json = dict[str, Any]
+
+
+class RunFacts(TypedDict, total=False):
+    """Any fact may be missing: the run may have ended early, or be of an earlier release or another tool."""
+
+    # What was tested.
+    system: str  # only if it is not the orchestrator
+    cluster: str
+    capabilities: list[str]
+    nodes: list[str]
+    workers: list[str]
+    roles: dict[str, str]
+    equal_nodes: bool
+    has_leaders: bool
+    failover_s: float | None
+    delivery: str | None
+    consistency: str | None
+    versions: _Json
+    machines: _Json
+    misspelled: list[str]
+    # The faults.
+    nemeses: list[str]  # as they were planned
+    own_faults: list[str]
+    declared: dict[str, _Json]  # {name: its nemesis.does.Does}
+    silences: list[_Json]  # the spans of nemesis.in_force.InForce
+    crash_points: list[_Json]
+    back_to_back: _Json
+    errors: list[str]
+    left_out: list[int]
+    still_harmed: list[str]
+    # The load.
+    workloads: dict[str, RunFacts]  # of each one that shares the run
+    own_workload: bool
+    rehearsing: str
+    shared_data: list[str]
+    local: list[str]  # the operations that a client answers by itself
+    accounts: Any
+    total_amount: int
+    fill: _Json
+    rate: _Json
+    load_s: _Json
+    slow_connects: int
+    clients_stay: bool
+    # What happened.
+    phases: dict[str, int]  # when each began: start, load, heal, recovered, final, end
+    stopped_early: str
+    recovered: bool
+    settled: bool
+    unsettled: str
+    workers_online: bool
+    roll_call: _Json
+    final_reads: _Json
+    sharded: bool
+    bypasses: list[str]
+    starts: dict[str, int]  # how often the harness started each node
+    restarts: list[_Json]
+    exits: list[_Json]  # unexpected ends of processes: node, time_ns, code
+    events: dict[str, list[int]]  # how many each boot of a node had written
+    logs: _Json
+    loop_lag_ns: int
+    loop_lagged: bool
+    # Only of the simulator.
+    tuning: _Json
+    trace_hash: str
+    simulated_s: float
+    invariants: _Json
+    # Only of a history that was read from another tool's file.
+    faults: list[_Json]
+    nemesis_ops: int
+    nil_reads: Any
+    lines_back: _Json
+    skipped_lines: Any
+    unused_fields: list[str]
