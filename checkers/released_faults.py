@@ -28,7 +28,7 @@ _ENDING = (*_CRASHING, "stop", "upgrade", "membership", "disk", "bit-rot", "work
 _HARMING = {
     "processes": (*_ENDING, "pause"),
     "unsynced": _CRASHING,
-    "links": (*ON_LINKS, "corrupt"),
+    "links": (*ON_LINKS, "corrupt", "trigger"),
     "connections": ("reset", "lose-reply", "delay-request"),
     "disks": ("disk", *_AT_POINTS),
     "data": ("disk", "bit-rot"),

@@ -48,7 +48,7 @@ class _Armed:
 
 class Trigger(BaseNemesis):
     name = "trigger"
-    does = Does({"processes", "unsynced"}, restarts=True)
+    does = Does({"processes", "unsynced", "links"}, restarts=True)
     needs = frozenset({"trigger", "cut"})
     min_nodes = 3
     targets = tuple(WEIGHTS)
