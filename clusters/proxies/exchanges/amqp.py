@@ -84,7 +84,8 @@ class _Confirms:
             return None
         self.held += piece.data
         self.answered |= self.waiting & {piece.exchange}
-        if not piece.data or (piece.label is None and piece.exchange.protocol == "amqp"):
+        is_whole = piece.label or piece.exchange.routine  # a heartbeat has no label
+        if not (piece.data and is_whole):
             return b"", b""
         self.waiting -= self.answered
         self.answered.clear()

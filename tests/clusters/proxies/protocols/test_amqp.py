@@ -63,6 +63,15 @@ def test_a_refused_publish_gets_its_nack_within_a_shared_confirm(refused, size):
     assert b"".join(watcher.forward(it)[0] for it in pieces) == on(1, *confirms) + later
 
 
+def test_heartbeats_pass_while_a_refused_publish_waits():
+    watcher, heartbeat = Watcher(), b"\x08" + bytes(6) + b"\xce"
+    watch([*OPEN, CONFIRMS], watcher=watcher)
+    first, *_ = watcher.sent(publish())
+    watcher.give_error(first)
+    watcher.forward(first)
+    assert [watcher.forward(it) for it in watcher.replied(heartbeat)] == [(heartbeat, b"")]
+
+
 def test_a_returned_message_gets_no_nack():
     returned = (
         publish(exchange="news"),
