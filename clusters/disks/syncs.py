@@ -4,6 +4,7 @@
 
 A seccomp filter holds these calls while another process tells the disk. That process ends with the command's last
 descendant. Where there can be no such filter, the command runs without it, and the disk is not told LISTENING.
+The filter also holds the calls that open a file for writing, or rename one. Their paths go into `log_of(DIRECTORY)`.
 This starts with every server, so it imports as little as possible.
 """
 
@@ -22,14 +23,22 @@ SYNC, LISTENING = b"user.crosswind.sync", b"user.crosswind.listening"
 
 # {machine: its AUDIT_ARCH, and the numbers of seccomp, sync and syncfs}
 _CALLS = {"x86_64": (0xC000003E, 317, 162, 306), "aarch64": (0xC00000B7, 277, 81, 267)}
+# {machine: {a call that may change a file: the places of its directory, its path and its flags among its arguments}}
+# These are openat, renameat and renameat2, and on x86-64 also open, creat and rename.
+_WRITES: "dict[str, dict[int, tuple[int | None, int, int | None]]]" = {
+    "x86_64": {257: (0, 1, 2), 264: (2, 3, None), 316: (2, 3, None)}
+    | {2: (None, 0, 1), 85: (None, 0, None), 82: (None, 1, None)},
+    "aarch64": {56: (0, 1, 2), 38: (2, 3, None), 276: (2, 3, None)},
+}
+_AT_FDCWD, _PATH_MAX = -100, 4096
 # From <linux/filter.h> and <linux/seccomp.h>.
-_LOAD, _IF_EQUAL, _RETURN = 0x20, 0x15, 0x06
+_LOAD, _IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x20, 0x15, 0x45, 0x06
 _ALLOW, _NOTIFY = 0x7FFF0000, 0x7FC00000
 _SET_FILTER, _NEW_LISTENER, _WAIT_KILLABLE, _CONTINUE = 1, 8, 32, 1
 _RECEIVE, _SEND = 0xC0502100, 0xC0182101
 _PR_SET_NO_NEW_PRIVS = 38
-# id, thread, flags, call, architecture, address, first argument
-_NOTIFICATION = struct.Struct("QIIiIQQ40x")
+# id, thread, flags, call, architecture, address, arguments
+_NOTIFICATION = struct.Struct("QIIiIQ6Q")
 # id, result, -errno, flags
 _RESPONSE = struct.Struct("QqiI")
 # Before it, a listener never learns that its programs have ended.
@@ -41,6 +50,12 @@ def command(directory: "os.PathLike[str]") -> list[str]:
     return [sys.executable, "-I", "-S", __file__, os.fspath(directory)]
 
 
+def log_of(directory: str) -> str:
+    """Return the file beside a disk that lists the paths that its programs have written, each ended by a zero byte."""
+    above, _, name = directory.rpartition("/")
+    return f"{above}/.{name}.written"
+
+
 def _install(libc: ctypes.CDLL) -> int:
     """Filter this process and its descendants. Return the descriptor of their calls, or -1."""
     system = os.uname()
@@ -48,15 +63,23 @@ def _install(libc: ctypes.CDLL) -> int:
     if system.machine not in _CALLS or version < _OLDEST_LINUX:
         return -1
     architecture, seccomp, sync, syncfs = _CALLS[system.machine]
-    steps = [
-        (_LOAD, 0, 0, 4),
-        (_IF_EQUAL, 0, 3, architecture),
-        (_LOAD, 0, 0, 0),
-        (_IF_EQUAL, 2, 0, sync),
-        (_IF_EQUAL, 1, 0, syncfs),
-        (_RETURN, 0, 0, _ALLOW),
-        (_RETURN, 0, 0, _NOTIFY),
-    ]
+    allow, notify = (_RETURN, 0, 0, _ALLOW), (_RETURN, 0, 0, _NOTIFY)
+    steps = [(_LOAD, 0, 0, 4), (_IF_EQUAL, 1, 0, architecture), allow, (_LOAD, 0, 0, 0)]
+    held = {call: flags for call, (_, _, flags) in _WRITES[system.machine].items()} | {
+        sync: None,
+        syncfs: None,
+    }
+    for call, flags in held.items():
+        then = [notify]
+        if flags is not None:
+            then = [
+                (_LOAD, 0, 0, 16 + 8 * flags),
+                (_IF_ANY_BIT, 0, 1, os.O_WRONLY | os.O_RDWR),
+                notify,
+                allow,
+            ]
+        steps += [(_IF_EQUAL, 0, len(then), call), *then]
+    steps.append(allow)
     code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *step) for step in steps))
     program = struct.pack("HP", len(steps), ctypes.addressof(code))
     if os.geteuid() != 0:  # only root may filter a program that can gain privileges
@@ -68,16 +91,34 @@ def _install(libc: ctypes.CDLL) -> int:
 
 
 def _listen(libc: ctypes.CDLL, calls: int, directory: str) -> None:
-    poll = select.poll()
+    # A server that is asked to end still opens files, and those calls would fail without this process.
+    for ending in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(ending, signal.SIG_IGN)
+    poll, machine = select.poll(), os.uname().machine
     poll.register(calls, select.POLLIN)
     while not poll.poll()[0][1] & select.POLLHUP:
         with contextlib.suppress(FileNotFoundError):  # the caller was killed
             notification = fcntl.ioctl(calls, _RECEIVE, bytes(_NOTIFICATION.size))
-            number, thread, _, call, _, _, descriptor = _NOTIFICATION.unpack(notification)
+            number, thread, _, call, _, _, *arguments = _NOTIFICATION.unpack(notification)
             error, flags = 0, _CONTINUE
-            if call == _CALLS[os.uname().machine][2] or _is_on(directory, f"/proc/{thread}/fd/{descriptor}"):
+            if call in _WRITES[machine]:
+                base, path, _ = _WRITES[machine][call]
+                _log(directory, thread, _AT_FDCWD if base is None else arguments[base], arguments[path])
+            elif call == _CALLS[machine][2] or _is_on(directory, f"/proc/{thread}/fd/{arguments[0]}"):
                 error, flags = _sync(libc, directory), 0
             fcntl.ioctl(calls, _SEND, _RESPONSE.pack(number, 0, -error, flags))
+
+
+def _log(directory: str, thread: int, base: int, address: int) -> None:
+    """Note the path at this address of a thread. This must not touch the disk, which may stand still."""
+    with contextlib.suppress(OSError, ValueError), open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:  # noqa: PTH123
+        memory.seek(address)
+        path = memory.read(_PATH_MAX).partition(b"\0")[0]
+        if not path.startswith(b"/"):
+            link = "cwd" if ctypes.c_int(base).value == _AT_FDCWD else f"fd/{ctypes.c_int(base).value}"
+            path = os.readlink(f"/proc/{thread}/{link}".encode()) + b"/" + path  # noqa: PTH115
+        with open(log_of(directory), "ab") as log:  # noqa: PTH123
+            log.write(path + b"\0")
 
 
 def _is_on(directory: str, file: str) -> bool:

@@ -1,22 +1,27 @@
-"""Orders the trials, and decides which exchange a failure is blamed on.
+"""Orders the trials, and confirms their failures.
 
-Trials share a cluster while they pass, so each also shows that the system has recovered from the one before.
-A failure therefore has more suspects than its own fault: the previous one, and those since a regular exchange
-was last seen. Each is tried alone on a fresh cluster.
+A trial is a run with a fault, a run without one, and the return of every regular exchange. The next fault comes
+only after that, since it could hide the damage: a crash, for example, repairs a process. So trials share a cluster
+while they pass, but no trial depends on another, and they can be tried in any order.
 """
 
 from __future__ import annotations
 
+import math
 import time
-from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterator
+from dataclasses import replace
 
-from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.later import LaterExchanges
+from crosswind.harness.explore.points import Name, Selection, name_of
 from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.recovery import Call, added_by_recovery, calls_in
+from crosswind.harness.explore.recovery import Call, added_by_recovery, after_the_fault, calls_in
 from crosswind.harness.explore.runner import FailsWithoutFault, Runner
 from crosswind.harness.explore.survey import note_strangers, survey
+from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (
+    AT_TIMERS,
+    FAULTS,
     PAIRS,
     Exploration,
     Message,
@@ -26,6 +31,9 @@ from crosswind.reports.exploration.result import (
 )
 
 _NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
+_AT_A_TIMER = (
+    "it hit after the checks, at an exchange that does no work or at a timer that another trial checked"
+)
 
 
 class Explorer:
@@ -35,29 +43,28 @@ class Explorer:
         self, runner: Runner, result: Exploration, progress: Progress, budget_s: float | None = None
     ) -> None:
         self._runner, self._result, self._progress, self._budget_s = runner, result, progress, budget_s
-        self._trials = result.trials
-        # The points to try, each with the index of the trial that it replaces.
-        self._queue: deque[tuple[Point, int | None]] = deque()
-        # The indices of the trials whose faults have hit the current cluster, unchecked so far.
-        self._hits: list[int] = []
-        # The calls that every run makes, each with the place in `_hits` of the last trial that had it.
-        self._regular: dict[Call, int] = {}
-        # Those that a fresh cluster was seen to keep making, and those that a fault was seen to end.
-        self._lasting: set[Call] = set()
-        self._ended: set[Call] = set()
         self._usual: list[list[Message]] = []
-        self._recoveries: dict[Point, list[tuple[Message, int]]] = {}
+        # The calls that every run makes, and those of them that a fresh cluster was seen to keep making.
+        self._regular: set[Call] = set()
+        self._lasting: set[Call] = set()
+        # The names that belong to no run, each with whether it does no work, as an idle poll or a health check.
+        self._timers: dict[Name, bool] = {}
+        # The faults that have hit a name before the scenario's checks.
+        self._checked: set[tuple[str, Name]] = set()
+        # For second faults: the run of each fault that has passed.
+        self._passed: dict[Point, list[Message]] = {}
 
     def explore(self, selection: Selection) -> None:
         """Fill in the result."""
         try:
-            self._try_all(self._survey(selection))
+            points = self._survey(selection)
+            self._try_all(points)
+            while not selection.is_single and (points := self._plan_later(selection)):
+                self._try_all(points)
             if self._budget_s is not None:
-                passed = [it.point for it in self._result.having(Outcome.OK) if it.point in self._recoveries]
-                recoveries = {it: self._recoveries[it] for it in passed if it}
-                pairs = selection.pairs(recoveries, self._runner.immortal(), self._result.account)
-                self._try_all(pairs, time.monotonic() + self._budget_s)
+                self._try_all([*self._pairs(selection)], time.monotonic() + self._budget_s)
             self._runner.close()
+            self._note_assumptions()
             self._result.finished = True
         except FailsWithoutFault as error:
             self._result.baseline = error.trial
@@ -66,120 +73,110 @@ class Explorer:
 
     def _survey(self, selection: Selection) -> list[Point]:
         runner, result = self._runner, self._result
-        warm_up, *runs = survey(runner, result, self._progress)
-        self._usual = [run.messages for run in runs]
-        self._regular = dict.fromkeys(set.intersection(*map(calls_in, self._usual)), 0)
-        return selection.plan(self._usual, runner.immortal(), result.account, warm_up.messages)
+        warm_up, *self._usual = (run.messages for run in survey(runner, result, self._progress))
+        self._regular = set.intersection(*map(calls_in, self._usual))
+        idle = runner.idle()
+        self._timers = {name_of(it): True for run in (warm_up, *self._usual) for it in run if it.routine}
+        self._timers |= {name_of(it): it.is_repeat or it.routine for it in idle}
+        self._later = LaterExchanges(runner, [warm_up, *self._usual], calls_in(idle))
+        return selection.plan(self._usual, runner.immortal(), result.account, warm_up)
 
-    def _try_all(self, points: Collection[Point], until_s: float | None = None) -> None:
+    def _plan_later(self, selection: Selection) -> list[Point]:
+        self._progress.doing("looking for exchanges of later runs")
+        return self._later.plan(selection, self._result)
+
+    def _pairs(self, selection: Selection) -> Iterator[Point]:
+        """Yield the second faults at what a recovery has added, and then those at all other exchanges.
+
+        A usual name proves nothing: the write that cancels an order may have the name of the one that confirms it.
+        """
+        added = {first: [*added_by_recovery(self._usual, run)] for first, run in self._passed.items()}
+        others = {}
+        for first, run in self._passed.items():
+            taken = {(it.exchange, it.side) for it, _ in added[first]}
+            others[first] = [
+                (it, nth) for it, nth in after_the_fault(run) if (it.exchange, it.side) not in taken
+            ]
+        for messages in (added, others):
+            yield from selection.pairs(messages, self._runner.immortal(), self._result.account)
+
+    def _try_all(self, points: Collection[Point], until_s: float = math.inf) -> None:
         self._progress.total += len(points)
-        self._queue += [(point, None) for point in points]
-        while self._queue:
-            point, index = self._queue.popleft()
-            if index is None and until_s is not None and time.monotonic() >= until_s:
+        # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
+        absent: set[str] = set()
+        for point in points:
+            if time.monotonic() >= until_s:
                 self._result.account.leave_out(PAIRS, point, f"budget_s={self._budget_s:g} was used up")
-            else:
-                self._try(point, index)
-            if not self._queue:
-                self._check_recovery()
+                continue
+            trial = Trial(point, Outcome.NOT_HIT) if point.exchange in absent else self._try(point)
+            if point.later and trial.outcome is Outcome.NOT_HIT:
+                absent.add(point.exchange)
+            self._record(point, trial)
 
-    def _try(self, point: Point, index: int | None) -> None:
-        if point.first_run:
-            self._check_recovery()
+    def _try(self, point: Point) -> Trial:
+        """Try a fault. If it fails, or misses an exchange that it should meet, try it on a fresh cluster."""
+        runner = self._runner
         self._progress.doing(str(point))
-        trial = self._runner.trial(point)
-        if trial.outcome is Outcome.NOT_HIT and point.regular and self._hits:
-            self._check_recovery()
-            self._runner.close()
-            trial = self._runner.trial(point)
-        self._result.record(trial, index)
-        index = len(self._trials) - 1 if index is None else index
-        self._note_recovery(trial)
-        seen = calls_in(trial.messages or self._runner.faulted)
-        self._regular |= dict.fromkeys(seen & self._regular.keys(), len(self._hits))
-        if trial.outcome is Outcome.FAIL:
-            self._blame(index, self._regular.keys() - seen)
-        elif trial.hit:
-            self._hits.append(index)
-        self._progress.done(self._trials[index])
-
-    def _note_recovery(self, trial: Trial) -> None:
-        """Keep the exchanges that second faults may hit. trial: the runner's last"""
-        if self._budget_s is not None and trial.point and not trial.point.then:
-            self._recoveries[trial.point] = [*added_by_recovery(self._usual, self._runner.faulted)]
-
-    def _blame(self, index: int, missing: Collection[Call]) -> None:
-        """Find the fault that made a trial fail. missing: the regular calls that the trial did not have"""
-        first, suspects = self._trials[index], self._suspects(missing)
-        first.outcome = Outcome.FLAKY
-        again = self._alone(first)
-        self._note_recovery(again)
-        # A trial that fails by itself may still have run on a damaged cluster.
-        is_confirmed = again.outcome is Outcome.FAIL
-        if ((missing or not is_confirmed) and self._convict(suspects, missing)) or is_confirmed:
-            self._result.record(again, index)
-        else:
-            first.notes.append(f"did not come back {self._runner.fresh}: {again.outcome}")
-
-    def _check_recovery(self) -> None:
-        """Run the scenario once more, since no trial follows the last fault, and wait for every regular call."""
-        if not self._hits:
-            return
-        runner, index = self._runner, self._hits[-1]
-        self._progress.doing("checking the recovery")
-        # Once a fault has ended a call, suspects are cheaper to try than to wait for.
-        within_s = runner.patience_s if self._ended else runner.recover_s
-        failed = runner.failure_after(self._trials[index], self._regular, within_s)
-        if failed is None:
-            self._suspects(())
-        elif not failed.vanished:
-            self._hits.pop()
-            self._result.record(failed, index)
-            self._blame(index, self._regular.keys() - calls_in(failed.messages))
-            self._progress.done(self._trials[index])
-        elif not self._convict(self._suspects(failed.vanished), failed.vanished):
-            for source, target, label in sorted(self._controlled(failed.vanished)):
-                self._result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
-
-    def _suspects(self, missing: Iterable[Call]) -> list[int]:
-        """Return the last trial that hit the cluster, and those since these calls were seen; forget all hits."""
-        since = min([len(self._hits) - 1, *(self._regular[call] for call in missing)])
-        suspects, self._hits, self._regular = self._hits[since:], [], dict.fromkeys(self._regular, 0)
-        return suspects
-
-    def _convict(self, suspects: list[int], missing: Collection[Call]) -> bool:
-        """Try suspects alone until one fails, or ends one of the calls. Return whether one did."""
-        for place, index in enumerate(suspects):
-            expected = self._regular.keys() & missing
-            if not expected and index != suspects[-1]:
-                continue
-            alone = self._alone(self._trials[index], expected)
-            if alone.outcome is not Outcome.FAIL or (alone.vanished and not self._controlled(alone.vanished)):
-                continue
-            alone.vanished = [call for call in alone.vanished if call in self._lasting]
-            self._result.record(alone, index)
-            self._progress.done(alone)
-            self._ended.update(alone.vanished)
-            # The later ones ran on a damaged cluster.
-            later = [(self._trials[it].point, it) for it in suspects[place + 1 :]]
-            self._queue.extendleft((point, it) for point, it in reversed(later) if point)
-            return True
-        return False
-
-    def _controlled(self, calls: Collection[Call]) -> set[Call]:
-        """Return those of the calls that go on without faults. The others are not regular after all."""
-        if doubted := (self._regular.keys() & calls) - self._lasting:
-            self._lasting |= self._runner.lasting(doubted)
-            for call in doubted - self._lasting:
-                del self._regular[call]
-        return self._lasting & {*calls}
-
-    def _alone(self, trial: Trial, expected: Collection[Call] = ()) -> Trial:
-        assert trial.point
-        self._progress.doing(f"confirming {trial.point}")
-        self._runner.close()
-        again = self._runner.trial(trial.point, run_again=True, expected=expected)
+        trial = self._run(point)
+        if trial.outcome is Outcome.NOT_HIT and (point.regular or point.later) and runner.was_hit:
+            runner.close()
+            trial = self._run(point)
+        if trial.outcome is not Outcome.FAIL:
+            return trial
+        self._progress.doing(f"confirming {point}")
+        again = self._run(point)
         if again.outcome is Outcome.FAIL and not again.hit:
-            again.point = None
-            raise FailsWithoutFault(again)
+            raise FailsWithoutFault(replace(again, point=None))
+        if again.outcome is not Outcome.FAIL and not trial.vanished:
+            trial.outcome = Outcome.FLAKY
+            trial.notes.append(f"did not come back {runner.fresh}: {again.outcome}")
+            return trial
+        for source, target, label in trial.vanished if again.outcome is not Outcome.FAIL else ():
+            self._result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
         return again
+
+    def _run(self, point: Point) -> Trial:
+        """Run a trial. A call that it has ended counts only if it goes on without faults."""
+        runner = self._runner
+        trial = runner.trial(point, run_again=True, expected=self._regular)
+        if doubted := {*trial.vanished} - self._lasting:
+            self._lasting |= runner.lasting(doubted)
+            self._regular -= doubted - self._lasting
+            if not doubted <= self._lasting:
+                return self._run(point)
+        elif trial.outcome is not Outcome.FAIL and not point.then:
+            self._later.note(point)
+        return trial
+
+    def _record(self, point: Point, trial: Trial) -> None:
+        self._result.record(trial)
+        self._progress.done(trial)
+        if trial.outcome is not Outcome.OK:
+            return
+        if self._budget_s is not None and not point.then:
+            self._passed[point] = self._runner.faulted
+        last = point.faults[-1]
+        name = (last.source, last.target, *last.message)
+        if not trial.after_checks:
+            self._checked.add((last.fault, name))
+        elif name in self._timers:
+            # A timer belongs to no run, so the checks of the next run judge it too.
+            self._result.account.tried(AT_TIMERS, point)
+            if self._timers[name] or (last.fault, name) in self._checked:
+                self._result.account.leave_out(
+                    PAIRS if point.then else FAULTS, point, _AT_A_TIMER, Effect.NONE
+                )
+
+    def _note_assumptions(self) -> None:
+        most = (
+            "one fault" if self._budget_s is None else "two faults, both in one run and the recovery from it"
+        )
+        self._result.assume(
+            f"a bug needs at most {most}",
+            "damage shows in the run with the fault, in the next run, or by the end of a regular exchange",
+            "the scenario's checks wait for the work that a fault delays or repeats",
+            f"an exchange does not occur without faults if none of {self._runner.runs} runs had it, or if only a"
+            " recovery had it and more runs without a fault did not",
+            "a fault at an exchange does the same in every run, and at any time within one",
+            "a role's first start needs no fault",
+        )

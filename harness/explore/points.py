@@ -55,8 +55,8 @@ class Selection:
     def __init__(
         self,
         faults: str | Sequence[str],
-        only: str,
-        skip: str,
+        only: str | re.Pattern[str],
+        skip: str | re.Pattern[str],
         repeats: int,
         trial: str,
         *,
@@ -88,6 +88,10 @@ class Selection:
         if trial and not (self._single and self._fits(self._single)):
             example = "kill db -> disk: before write log" if on_disk else "lose-reply api -> db: GET -> ok"
             raise PlanError(f"{TRIAL_VARIABLE}={trial!r}: expected a trial such as '{example}'")
+
+    @property
+    def is_single(self) -> bool:
+        return self._single is not None
 
     @property
     def has_faults(self) -> bool:
@@ -251,9 +255,10 @@ def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> st
     return reason
 
 
-def _pattern(name: str, text: str) -> re.Pattern[str]:
+def _pattern(name: str, text: str | re.Pattern[str]) -> re.Pattern[str]:
     try:
-        return re.compile(re.sub(" +", " ", text))
+        source, flags = (text.pattern, text.flags) if isinstance(text, re.Pattern) else (text, 0)
+        return re.compile(re.sub(" +", " ", source), flags)
     except (re.error, TypeError) as error:
         raise PlanError(f"{name}={text!r}: expected a text or a regular expression ({error})") from None
 

@@ -24,6 +24,15 @@ def calls_in(messages: Iterable[Message]) -> set[Call]:
     }
 
 
+def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
+    """Yield the messages that follow a run's fault, each with its number since the fault."""
+    struck = next((index for index, message in enumerate(run) if message.fault), len(run))
+    nth = Counter[Name]()
+    for message in run[struck + 1 :]:
+        nth[name_of(message)] += 1
+        yield message, nth[name_of(message)]
+
+
 def added_by_recovery(
     usual: Sequence[Sequence[Message]], run: Sequence[Message]
 ) -> Iterator[tuple[Message, int]]:
@@ -33,22 +42,20 @@ def added_by_recovery(
     A message that equals one of an earlier attempt that failed is marked as a repeat.
     """
     counts = [Counter(map(name_of, each)) for each in usual]
-    struck = next((index for index, message in enumerate(run) if message.fault), len(run))
     extra = Counter(map(name_of, run)) - counts[0]
-    nth, added = Counter[Name](), set()
+    added = set()
     served = {
         it.exchange for it in run if it.one_way or (it.side == "reply" and not _FAILED.search(it.label))
     }
     failed: set[tuple[Name, int]] = set()
-    for message in run[struck + 1 :]:
+    for message, nth in after_the_fault(run):
         name = name_of(message)
-        nth[name] += 1
         usually = {count[name] for count in counts}
         is_first = message.side == "request" or message.one_way  # of its exchange
-        is_retry = is_first and len(usually) == 1 and nth[name] <= extra[name]
+        is_retry = is_first and len(usually) == 1 and nth <= extra[name]
         if message.routine or not (is_retry or usually == {0} or message.exchange in added):
             continue
         added.add(message.exchange)
-        yield replace(message, is_repeat=message.is_repeat or (name, message.variant) in failed), nth[name]
+        yield replace(message, is_repeat=message.is_repeat or (name, message.variant) in failed), nth
         if message.exchange not in served:
             failed.add((name, message.variant))

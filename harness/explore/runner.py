@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import time
-from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 
 from crosswind.clusters.errors import ClusterError
@@ -28,6 +28,8 @@ CALM_S = 0.05
 MOST_CALM_ROUNDS = 40
 # How long a fault waits for its exchange after the scenario, on top of `watch_s`.
 PATIENCE_S = 2.0
+# How many runs at least wait for an exchange that only some runs have.
+LATER_RUNS = 10
 
 
 class FailsWithoutFault(Exception):
@@ -41,6 +43,8 @@ class Runner:
     """Keeps one cluster until a run on it fails, and starts the next when it is needed.
 
     faulted:   the messages of the last run with a fault, and of the recovery from it
+    next_run:  those of the run after it. runs: how often the scenario has run
+    was_hit:   whether a fault has hit the current cluster
     strangers: (role, address) of the calls to servers that are no role
     """
 
@@ -59,10 +63,12 @@ class Runner:
         self._traffic: Traffic
         self._running = False
         self._labels: dict[str, str] = {}
-        # The names seen after the scenario had returned, and how often a run has those that it repeats.
+        # The names seen after the scenario had returned, but for idle polls; and when it last returned.
         self._late: set[Name] = set()
-        self._repeated: dict[Name, int] = {}
+        self._returned_s = 0.0
         self.faulted: list[Message] = []
+        self.next_run: list[Message] = []
+        self.runs, self.was_hit = 0, False
         self.strangers: dict[Pair, None] = {}
 
     def start(self) -> Trial:
@@ -78,7 +84,7 @@ class Runner:
     def _start_cluster(self) -> None:
         self.close()
         self._app = self._stack.enter_context(self._new_app())
-        self._running = True
+        self._running, self.was_hit = True, False
         self._hide = Secrets(self._app.system).hide
         self._traffic = Traffic(self._app, self._hide, self._labels)
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
@@ -103,6 +109,11 @@ class Runner:
         return list(dict.fromkeys(self._app.roles.values()))
 
     @property
+    def messages(self) -> list[Message]:
+        """Return all messages of the last trial."""
+        return self._traffic.messages
+
+    @property
     def patience_s(self) -> float:
         """Return how long an exchange that belongs to a run may come after it."""
         return self._watch_s + PATIENCE_S
@@ -118,21 +129,34 @@ class Runner:
 
     def survey(self) -> list[Trial]:
         """Run the scenario twice, since timers add exchanges to one run that the next does not have."""
+        self._late = set()
         runs = [self._watch(), self._watch()]
         self._look_for_strangers(closely=False)
-        first, second = (Counter(map(name_of, run.messages)) for run in runs)
-        self._repeated = {name: first[name] for name in self._late if 1 < first[name] == second[name]}
         # A timer that both runs have met fires at least once in such a time.
         self.recover_s = max(self.recover_s, round(sum(run.seconds for run in runs), 1))
         return runs
 
+    def idle(self) -> list[Message]:
+        """Return the messages of timers, which come without a run. Wait only if a run had late ones."""
+        self._traffic.read()
+        again: list[Message] = []
+        until_s = time.monotonic() + self.patience_s
+        # A poll is known as one when it repeats. A name that has come three times without that is none.
+        while time.monotonic() < until_s and any(
+            sum(3 if it.is_repeat else 1 for it in again if name_of(it) == name) < 3 for name in self._late
+        ):
+            time.sleep(CALM_S)
+            again += self._traffic.read()
+        self._late -= {name_of(it) for it in again if it.is_repeat}
+        return again
+
     def _watch(self) -> Trial:
         """Run the scenario without a fault. Raises FailsWithoutFault."""
         with self._recording(Trial(None)) as trial:
-            self._scenario.run(self._app)
+            self._run()
             self._traffic.read()
             time.sleep(self._watch_s)
-            self._late = {*map(name_of, self._traffic.read())}
+            self._late |= {name_of(it) for it in self._traffic.read() if not it.routine}
             self._calm()
         if trial.error:
             raise FailsWithoutFault(trial)
@@ -158,7 +182,7 @@ class Runner:
         roles = dict.fromkeys([CLIENT, *self.roles, *self._app.names])
         if not {end for it in point.faults for end in (it.source, it.target)} <= roles.keys():
             raise PlanError(f"the trial '{point}' names an unknown role; there are: {', '.join(roles)}")
-        for attempt in range(2):
+        for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(2):
             if point.first_run:
                 self._start_cluster()
             else:
@@ -166,22 +190,23 @@ class Runner:
             with self._recording(Trial(point)) as trial:
                 self._inject(point, trial, run_again, idles=point.distinct and attempt > 0)
                 if expected and trial.hit:
-                    self._expect(trial, expected, self.recover_s)
-            if trial.outcome is not Outcome.NOT_HIT:
+                    since = calls_in(self.messages[len(self.faulted) :])
+                    self._expect(trial, {*expected} - since, self.recover_s)
+            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and attempt):
                 break
         return trial
 
     def plain_trial(self, *, brief: bool) -> Trial:
         """Run the scenario without a fault. brief: keep its evidence only if it fails"""
         with self._recording(Trial(None), brief=brief) as trial:
-            self._scenario.run(self._app)
+            self._run()
         return trial
 
     def failure_after(
         self, before: Trial, expected: Collection[Call] = (), within_s: float = 0.0
     ) -> Trial | None:
         """Run the scenario after a trial that passed. Return the failed trial, if any, to take its place."""
-        with self._recording(Trial(before.point, hit=True)) as trial:
+        with self._recording(Trial(before.point, hit=before.hit)) as trial:
             self._run_again(trial)
             self._expect(trial, {*expected} - calls_in(self._traffic.messages), within_s)
         return trial if trial.error else None
@@ -195,11 +220,12 @@ class Runner:
                     faults.append(blocks.enter_context(self._fault(each, faults[-1] if faults else None)))
                 if idles:
                     self._await_poll(point)
-                self._scenario.run(self._app, lambda: _release(faults))
+                self._run(lambda: _release(faults))
                 returned = True
                 self._traffic.read()
                 late = sum(bool(it.fault) for it in self._traffic.messages) < len(faults)
             if late:
+                trial.after_checks = True
                 trial.notes.append("hit after the scenario's checks")
         except Exception as error:
             self._traffic.read()
@@ -217,22 +243,23 @@ class Runner:
             trial.hit = any(it.hit for it in faults)
             trial.notes += [f"the caller got {it.error}" for it in faults if it.error]
         if trial.hit:
+            self.was_hit = True
             self._recover(point, trial, faults, run_again)
 
     def _recover(self, point: Point, trial: Trial, faults: list[Block], run_again: bool) -> None:
-        """Wait for the recovery from faults that have hit, and check it if the next trial cannot."""
+        """Wait for the recovery from faults that have hit, and check it by a run without a fault."""
         self._calm()
         self.faulted = [*self._traffic.messages]
         for each, fault in zip(point.faults, faults, strict=True):
             if trial.saw_fault and (each.fault, each.source) == ("hang", CLIENT):
                 fault.release()
-        # The next trial cannot check what a silent connection does, since it starts without one.
-        is_silent = any(it.is_silent() for it in faults)
-        if run_again or trial.saw_fault or is_silent:
+        # The system must work while a connection stays silent, and also after its end.
+        if any(it.is_silent() for it in faults):
             self._run_again(trial)
-        if is_silent:
             _release(faults)
             self._calm()
+        if run_again or trial.saw_fault:
+            self._run_again(trial)
 
     def _fault(self, point: Point, after: Block | None) -> Block:
         return self._app.fault(
@@ -243,7 +270,7 @@ class Runner:
             exact=True,
             nth=point.nth,
             distinct=point.distinct,
-            wait_s=self.patience_s,
+            wait_s=2 * CALM_S if point.later else self.patience_s,
             before=point.before,
             after=after,
             late_s=self._late_s,
@@ -253,10 +280,18 @@ class Runner:
         name, arrow, outcome = label.rpartition(" -> ")
         return self._labels.get(label) or self._labels.get(name, name) + arrow + outcome
 
+    def _run(self, unblock: Callable[[], object] = bool) -> None:
+        self.runs += 1
+        try:
+            self._scenario.run(self._app, unblock)
+        finally:
+            self._returned_s = time.monotonic()
+
     def _run_again(self, trial: Trial) -> None:
-        trial.broke_next_run = True
-        self._scenario.run(self._app)
+        trial.broke_next_run, since = trial.hit, len(self.messages)
+        self._run()
         self._calm()
+        self.next_run = self.messages[since:]
         trial.broke_next_run = False
 
     def _expect(self, trial: Trial, calls: Collection[Call], within_s: float) -> None:
@@ -272,12 +307,10 @@ class Runner:
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:
         """Run the scenario now and then, until each call has occurred. Return those that have not in time."""
-        missing, run_s = {*calls}, time.monotonic()
-        until_s = run_s + within_s
-        self._traffic.read()
+        missing, run_s, until_s = {*calls}, time.monotonic() + self._watch_s, time.monotonic() + within_s
         while missing and time.monotonic() < until_s:
             if time.monotonic() >= run_s:
-                self._scenario.run(self._app)
+                self._run()
                 run_s = time.monotonic() + self.patience_s
             time.sleep(CALM_S)
             missing -= calls_in(self._traffic.read())
@@ -292,12 +325,8 @@ class Runner:
     def _await_stragglers(self, point: Point) -> None:
         """Wait for the last run's late exchanges of this name, or one of them would take the next run's fault."""
         name = (point.source, point.target, *point.message)
-        expected, until_s = self._repeated.get(name, 0), time.monotonic() + self._watch_s
-        while time.monotonic() < until_s:
-            if sum(name_of(it) == name and not it.fault for it in self._traffic.messages) >= expected:
-                return
-            time.sleep(CALM_S / 5)
-            self._traffic.read()
+        if name in self._late:
+            time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
 
     def _calm(self) -> None:
         """Wait until roles have restarted and reconnected, and the last run's exchanges are over. Polls go on."""
@@ -317,7 +346,7 @@ class Runner:
         """Record the block as a trial. If it fails, end the cluster. brief: keep no evidence of a pass"""
         app, began_s, restarts = self._app, time.monotonic(), len(self._app.restarts)
         self._traffic.begin()
-        self.faulted = []
+        self.faulted, self.next_run = [], []
         try:
             yield trial
         except PlanError:
@@ -342,6 +371,12 @@ class Runner:
         if trial.outcome is Outcome.FAIL:
             with contextlib.suppress(Crashed):  # the trial has failed already
                 self.close()
+
+
+def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:
+    """Count the runs that wait for an exchange, which may come after some number of runs or after some time."""
+    until_s = time.monotonic() + seconds
+    return itertools.takewhile(lambda it: it < at_least or time.monotonic() < until_s, itertools.count())
 
 
 def _release(faults: list[Block]) -> None:

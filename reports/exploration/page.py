@@ -11,11 +11,12 @@ from pathlib import Path
 
 from crosswind.reports.exploration import race_text, text
 from crosswind.reports.exploration.diagram import diagram
-from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome
+from crosswind.reports.exploration.result import ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
 from crosswind.reports.page.template import page_of
 
 EXPLORATIONS = Path("reports/explorations")
 MOST_LISTED = 300
+_UNCOUNTED = (BLIND_SPOTS, ASSUMPTIONS)
 _BADGES = {Outcome.OK: "yes", Outcome.FAIL: "no", Outcome.FLAKY: "unknown"}
 
 
@@ -25,14 +26,15 @@ def write_report(result: Exploration, parent: Path) -> Path:
     directory = parent / f"{datetime.now(UTC):%Y%m%dT%H%M%S}-{name}-{uuid.uuid4().hex[:4]}"
     directory.mkdir(parents=True)
     failed = result.having(Outcome.FAIL, Outcome.FLAKY)
-    untried = [it for it in result.account if it.tried < it.size and it.unit != BLIND_SPOTS]
+    untried = [it for it in result.account if it.tried < it.size and it.unit not in _UNCOUNTED]
     page = page_of(
         "exploration.html",
         result=result,
         failed=failed,
         untried=sorted(untried, key=lambda it: not it.is_gap),
         most=MOST_LISTED,
-        blind_spots=BLIND_SPOTS,
+        uncounted=_UNCOUNTED,
+        assumptions=[it.case for it in result.account if it.unit == ASSUMPTIONS],
         text=text,
         race_text=race_text,
         diagram=diagram,

@@ -15,11 +15,17 @@ from crosswind.reports.exploration.order import RACE, WITH, Step
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
 # The target of a disk call, and the label of the point that follows the last call.
 DISK, THE_END = "disk", "after the scenario"
-DISTINCT, FIRST_RUN = " without repeats", " in the first run"
+DISTINCT, FIRST_RUN, LATER_RUN = " without repeats", " in the first run", " in a later run"
 # The units of an exploration's account. A blind spot is traffic whose faults cannot even be listed.
 FAULTS, STATES, BLIND_SPOTS = "faults", "crash states", "blind spots"
 SAME_POLL = "each repeats a poll that changed nothing, with the same request and reply"
 PAIRS, ORDERS = "pairs of faults", "orders"
+# Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
+AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
+_AFTER_CHECKS = (
+    "it hit after the scenario's checks, which therefore could not fail; let the scenario wait for that work,"
+    " or end it with app.stays(check)"
+)
 # Joins a fault and the second one, which hits the recovery from it.
 THEN = "; then "
 # How long a regular exchange may stay away after a fault.
@@ -57,6 +63,8 @@ class Point:
     distinct: bool = False
     # A second fault. Its `nth` counts from the moment at which this one has hit.
     then: Point | None = None
+    # Whether only some runs have the exchange, so that the scenario is repeated until the fault hits.
+    later: bool = False
 
     @property
     def faults(self) -> tuple[Point, ...]:
@@ -85,7 +93,7 @@ class Point:
     @property
     def exchange(self) -> str:
         nth = f" #{self.nth}" if self.nth > 1 else ""
-        which = nth + DISTINCT * self.distinct + FIRST_RUN * self.first_run
+        which = nth + DISTINCT * self.distinct + FIRST_RUN * self.first_run + LATER_RUN * self.later
         return f"{self.link}: {self.label}{which}" + (f"{THEN}{self.then}" if self.then else "")
 
     def __str__(self) -> str:
@@ -96,13 +104,14 @@ class Point:
         """Read what `str` wrote."""
         if THEN in text:
             first, second = map(Point.parse, text.split(THEN, 1))
-            is_pair = first and second and not (second.then or second.first_run)
+            is_pair = first and second and not (second.then or second.first_run or second.later)
             return replace(first, then=second) if first and is_pair else None
-        where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT})?({FIRST_RUN})?"
+        where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT})?({FIRST_RUN}|{LATER_RUN})?"
         if not (found := re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {where}", text.strip())):
             return None
-        fault, source, target, label, nth, distinct, first_run = found.groups()
-        return Point(fault, source, target, label, int(nth or 1), True, bool(first_run), bool(distinct))
+        fault, source, target, label, nth, distinct, run = found.groups()
+        point = Point(fault, source, target, label, int(nth or 1), True, run == FIRST_RUN, bool(distinct))
+        return replace(point, later=run == LATER_RUN)
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +165,8 @@ class Trial:
     steps: list[Step] = field(default_factory=list, repr=False)
     longest_hold_s: float = 0.0
     guesses: list[str] = field(default_factory=list)
+    # Whether the scenario had returned when the fault hit.
+    after_checks: bool = False
 
     @property
     def name(self) -> str:
@@ -243,6 +254,7 @@ class Exploration:
         if trial.point is None:  # an order, which the search enters by its beginning
             return
         why_unchecked = {
+            Outcome.OK: _AFTER_CHECKS if trial.after_checks else "",
             Outcome.NOT_HIT: f"the {self.unit} did not occur again",
             Outcome.REFUSED: "the server did not start again after the error, so its data was not checked",
             Outcome.CLIENT_ERROR: "the injected fault reached the scenario's own client before the checks;"
@@ -259,6 +271,11 @@ class Exploration:
             )
         else:
             self.account.tried(unit, trial.name)
+
+    def assume(self, *sentences: str) -> None:
+        """Enter what the search takes for granted. That is no gap, since no search can do without it."""
+        for sentence in sentences:
+            self.account.leave_out(ASSUMPTIONS, sentence, sentence, Effect.NONE)
 
     def note_gap(self, source: str, target: str, sentence: str) -> None:
         """Enter a blind spot of one link. It keeps the exploration from passing, unless the user has accepted it."""
@@ -296,5 +313,5 @@ class Exploration:
                 else Validity.VACUOUS
             )
         # One pair that CROSSWIND_TRIAL names has no trial of its first fault alone.
-        unit = PAIRS if self.account.count(PAIRS).tried else FAULTS
+        unit = next((it for it in (PAIRS, AT_TIMERS) if self.account.count(it).tried), FAULTS)
         return self.account.validity(unit, allow_gaps=self.allow_gaps)

@@ -9,6 +9,7 @@ import textwrap
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import race_text
 from crosswind.reports.exploration.result import (
+    AT_TIMERS,
     FAULTS,
     PAIRS,
     SAME_POLL,
@@ -44,11 +45,13 @@ def _of_faults(result: Exploration) -> str:
         return f"{failed}, but the failure did not come back on a fresh cluster"
     if not result.finished:
         return f"the exploration was interrupted after {faults}"
-    if not faults.tried + pairs.tried:
+    if not faults.tried + pairs.tried + result.account.count(AT_TIMERS).tried:
         return "nothing was shown: the scenario's checks never ran under a fault"
     incomplete = "" if result.complete else ", but the exploration is incomplete"
     survived = " and ".join(str(it) for it in (faults, states, pairs) if it.known)
-    return f"the scenario survived {survived}{incomplete}"
+    late = sum(it.after_checks for it in result.having(Outcome.OK))
+    apart = f"; {late:,} hit after its checks, and show only that the next run works" if late else ""
+    return f"the scenario survived {survived}{incomplete}{apart}"
 
 
 def line(trial: Trial) -> str:
@@ -94,6 +97,17 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
             f"with {_call(result, point)}{' as first' * bool(point.then)}:",
             *(f"    {it}" for it in faulted),
         ]
+    if point and point.later:
+        faulted = [
+            "for _ in range(1000):  # only some runs have this exchange",
+            "    try:",
+            *(f"        {it}" for it in faulted),
+            "        break",
+            "    except crosswind.NoEffect:",
+            "        pass",
+            "else:",
+            '    raise crosswind.NoEffect("no run had the exchange")',
+        ]
     body += faulted
     if trial.vanished:
         source, target, label = map(_quoted, trial.vanished[0])
@@ -116,7 +130,7 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
 def _call(result: Exploration, point: Point, more: str = "") -> str:
     fault, source, target, at = map(_quoted, (point.fault, point.source, point.target, point.label))
     options = f", nth={point.nth}" * (point.nth > 1) + ", distinct=True" * point.distinct
-    options += ", before=True" * point.before
+    options += ", before=True" * point.before + ", wait_s=0.1" * point.later
     options += f", late_s={result.late_s:g}" * (point.fault == "late-reply")
     return f"app.fault({fault}, {source}, {target}, at={at}, exact=True{options}{more})"
 

@@ -23,6 +23,7 @@ from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.disk.command import NAME, Command, command_on, scratch_disk
 from crosswind.harness.explore.disk.notes import Notes
+from crosswind.harness.explore.disk.outside import written_outside
 from crosswind.harness.explore.disk.search import Search
 from crosswind.harness.explore.disk.servers import Servers
 from crosswind.harness.explore.disk.subject import Crash, Refused, Subject, limit_notes
@@ -51,6 +52,9 @@ NewSubject = Callable[[], AbstractContextManager[Subject]]
 COMMAND_STATES, SERVER_STATES = 200, 30
 # How often a failure is repeated until a run makes the same changes as the one that failed.
 _CONFIRMATIONS = 3
+_OUTSIDE = (
+    "written outside the program's working directory, where no fault reaches it; keep it in {directory}"
+)
 _NO_SYNCS = "sync() and syncfs() in this setting"
 
 
@@ -110,6 +114,11 @@ class DiskExplorer:
                 progress.doing(str(point))
                 result.record(self._trial(point))
                 progress.done(result.trials[-1])
+            result.assume(
+                "a bug needs at most one fault, and none during a start or a recovery",
+                "the disk calls of two runs are all that the scenario makes",
+                "no file outside the working directory matters, but for those that were seen to be written",
+            )
             result.finished = True
         except FailsWithoutFault as error:
             result.baseline = error.trial
@@ -190,7 +199,7 @@ class DiskExplorer:
         return trial
 
     def _check(self, app: Subject, crash: Crash | None, trial: Trial, search: Search | None) -> None:
-        key, finished = new_key(), False
+        key, finished, began_s = new_key(), False, time.time()
         try:
             with app.crashing(crash, self.watch_s + PATIENCE_S):
                 try:
@@ -203,6 +212,8 @@ class DiskExplorer:
             trial.messages = self._messages(app.calls(0 if crash else self.watch_s), crash)
             if search and crash and crash.lost_power:
                 search.begin(app.disks[crash.node], crash)
+        for path in () if crash else written_outside(app.disks.values(), began_s):
+            self.result.account.leave_out(BLIND_SPOTS, self.hide(str(path)).replace(key, "KEY"), _OUTSIDE)
         check = partial(self.scenario.check, app, key, finished)
         if not (search and crash and crash.lost_power):
             check()

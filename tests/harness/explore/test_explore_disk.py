@@ -403,3 +403,38 @@ def test_nothing_outlives_a_killed_test(tmp_path, where, number):
     wait_until(lambda: not list(scratch.glob("*/scratch-*")))
     wait_until(lambda: str(scratch) not in subprocess.check_output(["ps", "-Aww", "-o", "args="], text=True))
     assert str(scratch) not in Path("/proc/mounts").read_text()
+
+
+@pytest.mark.parametrize(
+    ("writes", "is_gap"),
+    [
+        ('echo 1 > "$0/kept"', True),
+        ('cd "$0"; echo 1 > new; mv new kept', True),
+        ('ln -s "$0" link; echo 1 > link/kept', True),
+        ('echo 1 > "$0/kept"; rm "$0/kept"; echo 1 > /dev/null; echo 1 > /dev/stdout; cat "$0/read"', False),
+    ],
+)
+def test_a_file_outside_the_disk_is_a_gap(writes, is_gap, tmp_path):
+    def scenario(app, key):
+        (tmp_path / "read").touch()
+        app.run(tmp_path)
+
+    program = crosswind.Program(["sh", "-c", f"echo 1 > inside; {writes}"])
+    result = explored(program, scenario, "kill", check=lambda app, key, finished: None)
+    assert result.validity.value == "yes"
+    assert [it.partition(":")[0] for it in result.gaps] == [str(tmp_path / "kept")] * is_gap
+
+
+def test_a_file_that_a_server_keeps_open_outside_its_disk_is_a_gap(tmp_path):
+    (tmp_path / "server.py").write_text(SERVER.replace('"log"', repr(str(tmp_path / "log"))))
+    server = crosswind.Program(
+        ["{python}", str(tmp_path / "server.py"), "{listen.host}", "", "7000"], port=7000
+    )
+
+    def scenario(app, key):
+        with socket.create_connection((app.address("program").host, app.address("program").port)) as client:
+            client.sendall(b"x")
+            client.recv(99)
+
+    result = explored(server, scenario, "kill", check=lambda app, key, finished: None)
+    assert any(it.startswith(f"{tmp_path}/log: written outside") for it in result.gaps)

@@ -1,0 +1,99 @@
+"""Finds the exchanges that only some runs have, such as those of a batch that is written in every fifth run.
+
+The first runs do not show them, but the trials do. There they look like a part of the recovery from a fault.
+So the scenario runs without faults again, and the exchanges that come back join the plan.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.recovery import Call, calls_in
+from crosswind.harness.explore.runner import FailsWithoutFault, Runner, later_runs
+from crosswind.reports.account import Account
+from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, Exploration, Message, Point, Trial
+
+_LOST = "the trials had this exchange, but more runs without a fault did not, so it got none; raise recover_s"
+_SHIFTS = "some runs have more exchanges of this name, so the faults may have missed one"
+
+
+class LaterExchanges:
+    """Compares the trials with the first runs.
+
+    known: the runs from which the plan was made. timers: the calls that go on without a run
+    """
+
+    def __init__(self, runner: Runner, known: Sequence[Sequence[Message]], timers: Collection[Call]) -> None:
+        self._runner = runner
+        counts = [*map(_counts, known)]
+        # How often a run may have a call. A number that depends on timing says nothing.
+        self._most: dict[Call, float] = {
+            call: math.inf
+            if call in timers or counts[-1][call] != counts[-2][call]
+            else max(it[call] for it in counts)
+            for run in known
+            for call in calls_in(run)
+        }
+        # How many runs it took until a trial had more of a call.
+        self._seen_after: dict[Call, int] = {}
+        # The new calls that came before a fault or after the recovery from it, each with its first trial.
+        self._unexplained: dict[Call, Point] = {}
+
+    def note(self, point: Point) -> None:
+        """Take the exchanges of the runner's last trial."""
+        runner = self._runner
+        struck = next((index for index, it in enumerate(runner.faulted) if it.fault), 0)
+        new = calls_in([*runner.faulted[:struck], *runner.messages[len(runner.faulted) :]]) - {*self._most}
+        self._unexplained = dict.fromkeys(new, point) | self._unexplained
+        more = new | self._unusual(runner.faulted) | self._unusual(runner.next_run)
+        self._seen_after = dict.fromkeys(more, runner.runs) | self._seen_after
+
+    def plan(self, selection: Selection, result: Exploration) -> list[Point]:
+        """Return the points at the exchanges that need no fault to occur. Raises FailsWithoutFault."""
+        runner, points = self._runner, []
+        if self._seen_after:
+            runner.close()
+            runner.ensure_cluster()
+        for number in later_runs(runner.recover_s):
+            if number >= max(self._seen_after.values(), default=0) and not self._unexplained:
+                break
+            if failed := runner.failure_after(Trial(None)):
+                raise FailsWithoutFault(failed)
+            points += self._join(runner.messages, selection, result.account)
+        for point in dict.fromkeys(self._unexplained.values()):
+            runner.trial(point, run_again=True)
+            for call in calls_in(runner.messages):  # the fault has caused it again, so it is a slow recovery
+                self._unexplained.pop(call, None)
+        for source, target, label in sorted(self._unexplained):
+            result.account.leave_out(BLIND_SPOTS, f"{source} -> {target}: {label}", _LOST)
+        self._seen_after, self._unexplained = {}, {}
+        return points
+
+    def _unusual(self, run: Sequence[Message]) -> set[Call]:
+        return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
+
+    def _join(self, run: Sequence[Message], selection: Selection, account: Account) -> list[Point]:
+        """Enter the faults at a run's unusual calls in the account, and return the points to try."""
+        calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
+        exchanges = {it.exchange for it in run if calls_in([it]) & calls}
+        points = selection.plan(
+            [[it for it in run if it.exchange in exchanges]], self._runner.immortal(), listed
+        )
+        later = {str(it): replace(it, regular=False, later=True) for it in points}
+        for it in listed:
+            if it.unit == FAULTS and not {it.case, str(later.get(it.case))} & entered:
+                account.leave_out(FAULTS, later.get(it.case, it.case), it.reason, it.effect, it.size)
+        for call in sorted(calls):
+            if self._most.get(call) and len({it.variant for it in run if calls_in([it]) == {call}}) > 1:
+                account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _SHIFTS)
+            self._most[call] = _counts(run)[call]
+            self._unexplained.pop(call, None)
+        return [it for case, it in later.items() if not {case, str(it)} & entered]
+
+
+def _counts(run: Sequence[Message]) -> Counter[Call]:
+    return Counter(call for it in run if not it.is_repeat for call in calls_in([it]))
