@@ -23,6 +23,7 @@ from crosswind.clusters.machine.process_tree import (
     stopping,
     table,
 )
+from crosswind.clusters.machine.syscalls import pidfd_open, pidfd_send_signal
 from crosswind.clusters.process.processes import TERMINATE_S
 
 POLL_S = 0.01
@@ -45,8 +46,12 @@ class NamedProcesses:
 
     async def start(self) -> None:
         """Find the processes. Raises ClusterError if one of them does not run, or has started this one."""
-        if not hasattr(os, "pidfd_open"):
-            raise ClusterError("faults of processes need Linux; those of containers do not")
+        try:
+            os.close(pidfd_open(os.getpid()))
+        except OSError as error:
+            raise ClusterError(
+                f"faults of processes need pidfd_open of Linux 5.3 ({error.strerror}); those of containers do not"
+            ) from None
         parents = {pid: entry.parent for pid, entry in table().items() if process_state(pid) not in ENDED}
         for word in self._words:
             pid = _find(word, parents)
@@ -105,7 +110,7 @@ class NamedProcesses:
             if pid not in hit:
                 try:
                     os.kill(pid, 0)
-                    hit[pid] = os.pidfd_open(pid)
+                    hit[pid] = pidfd_open(pid)
                 except ProcessLookupError:  # it has ended
                     continue
                 except PermissionError:
@@ -120,7 +125,7 @@ class NamedProcesses:
         handles = self._all_hit()
         for pid in filter(handles.__contains__, pids):
             with contextlib.suppress(ProcessLookupError, PermissionError):  # its state will tell
-                signal.pidfd_send_signal(handles[pid], number)
+                pidfd_send_signal(handles[pid], number)
 
     async def _until(
         self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str

@@ -12,6 +12,8 @@ from functools import lru_cache
 import trustme
 from cryptography import x509
 
+from crosswind.clusters.machine.syscalls import memfd_create
+
 # Some clients refuse certificates that are valid for more than 398 days. A fault may set a role's clock.
 _VALID = datetime.timedelta(days=180)
 
@@ -31,7 +33,7 @@ class Authority:
         context.verify_mode = ssl.CERT_OPTIONAL if asks else ssl.CERT_NONE
         if protocol:
             context.set_alpn_protocols([protocol])
-        with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:  # `ssl` takes only paths
+        with os.fdopen(memfd_create("certificate"), "wb", buffering=0) as file:  # `ssl` takes only paths
             file.write(self._issue(names).private_key_and_cert_chain_pem.bytes())
             context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
         return context
