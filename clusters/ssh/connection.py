@@ -27,6 +27,9 @@ from crosswind.clusters.ssh.machine import Machine
 COMMAND_VARIABLE = "CROSSWIND_SSH"
 # No terminal, no forwarding to the system under test, and no questions. Host keys are checked as the user has set.
 SSH_OPTIONS = ("-Tax", "-oBatchMode=yes", "-oConnectTimeout=10", "-oServerAliveInterval=10")
+# Otherwise the user's own logins could share our connection: it would not end, and they would be killed with it.
+# A connection that the user has opened is still used. ssh takes the first value of an option, so this comes first.
+NO_MASTER = "-oControlMaster=no"
 CONNECTED_WITHIN_S = 60.0
 BEAT_S = 0.1
 # Well below the lease, so that no run goes on with a fault that has healed itself.
@@ -44,6 +47,8 @@ def command(name: str) -> list[str]:
         raise ClusterError(f"{COMMAND_VARIABLE} is no command: {error}") from None
     if not any("{}" in word for word in words):
         words += [*(SSH_OPTIONS if Path(words[0]).name == "ssh" else ()), "{}"]
+    if Path(words[0]).name == "ssh":
+        words.insert(1, NO_MASTER)
     return [*(word.replace("{}", name) for word in words), "sh"]
 
 

@@ -19,7 +19,9 @@ from crosswind.clusters.ssh.connection import Connection
 SYSTEM = re.compile(r"/(s?bin|lib|lib64|usr|opt|etc|var|srv|run|dev|proc|sys|nix|snap)/")
 # What a script needs to import the file of a system's class.
 OURS = ("*.py", "system/*.py", "system/servers/*.py")
-_PATH = re.compile(r"(?<![\w./-])/[\w.@+~/-]+")
+# Where a path may begin and end within a word of a command.
+_BEGIN, _END = r"(?<![\w./-])", r"(?![\w.@+~/-])"
+_LONGEST_NAME = 255
 
 
 class Shipping:
@@ -42,9 +44,7 @@ class Shipping:
         folders = [
             it for it in env.get("PYTHONPATH", "").split(os.pathsep) if it[:1] == "/" and Path(it).is_dir()
         ]
-        named = {
-            it for text in (*argv, *env.values()) for it in (text, *_PATH.findall(text)) if self._is_file(it)
-        }
+        named = {it for text in (*argv, *env.values()) for it in _paths_in(text) if self._is_file(it)}
         theirs = {it for it in named if it in self._required or (SYSTEM.match(it) and it[-3:] != ".py")}
         packages = [it for it in self._required if it.isidentifier()] if sys.executable in named else []
         if unknown := sorted({*theirs, *packages} - self._found.keys()):
@@ -59,9 +59,10 @@ class Shipping:
             it: str(self._there(it)) for it in (*shipped, *folders)
         }
         paths[sys.executable] = self._machine.facts["python"]
+        longest_first = "|".join(map(re.escape, sorted(paths, key=len, reverse=True)))
 
         def fit(text: str) -> str:
-            return paths.get(text) or _PATH.sub(lambda found: paths.get(found[0], found[0]), text)
+            return re.sub(f"{_BEGIN}(?:{longest_first}){_END}", lambda found: paths[found[0]], text)
 
         env = {name: fit(text) for name, text in env.items()}
         if sys.executable in named:
@@ -108,6 +109,16 @@ class Shipping:
                 source = file if at == file else file.resolve()  # a link in the node's directory stays one
                 archive.add(source, str(at.relative_to(self._directory)), recursive=False, filter=owned_there)
         return data.getvalue()
+
+
+def _paths_in(text: str) -> Iterator[str]:
+    """Yield the parts of a text that may be absolute paths. A name may contain spaces, so each end is tried."""
+    for begin in re.finditer(f"{_BEGIN}/", text):
+        for end in re.compile(_END).finditer(text, begin.end()):
+            folder, _, name = (path := text[begin.start() : end.start()]).rpartition("/")
+            if len(name) > _LONGEST_NAME or not os.path.isdir(folder or "/"):  # noqa: PTH112
+                break
+            yield path
 
 
 def _without_ours(env: Mapping[str, str]) -> dict[str, str]:

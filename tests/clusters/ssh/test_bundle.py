@@ -69,8 +69,12 @@ def test_the_harness_gives_a_machine_up_before_its_faults_end():
 @pytest.mark.parametrize(
     ("variable", "command"),
     [
-        ("", ["ssh", *connection.SSH_OPTIONS, "n1", "sh"]),
-        ("/bin/ssh -F 'my config'", ["/bin/ssh", "-F", "my config", *connection.SSH_OPTIONS, "n1", "sh"]),
+        ("", ["ssh", "-oControlMaster=no", *connection.SSH_OPTIONS, "n1", "sh"]),
+        (
+            "/bin/ssh -F 'my config'",
+            ["/bin/ssh", "-oControlMaster=no", "-F", "my config", *connection.SSH_OPTIONS, "n1", "sh"],
+        ),
+        ("ssh -oControlMaster=auto {}", ["ssh", "-oControlMaster=no", "-oControlMaster=auto", "n1", "sh"]),
         ("docker exec -i", ["docker", "exec", "-i", "n1", "sh"]),
         ("kubectl exec -i {} --", ["kubectl", "exec", "-i", "n1", "--", "sh"]),
     ],
