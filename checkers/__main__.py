@@ -2,7 +2,8 @@
 
 import sys
 
+from crosswind._bugs import guarded
 from crosswind.checkers.cli import main
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(guarded(main))

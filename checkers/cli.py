@@ -19,11 +19,12 @@ from operator import countOf
 from pathlib import Path
 from typing import Any, NoReturn
 
+from crosswind._bugs import EXIT_INTERNAL, FAILED_CHECKER
 from crosswind.checkers.history import NEMESIS, Call, History, HistoryError
 from crosswind.checkers.linear.operations import UNKNOWN, Model
 from crosswind.checkers.memory import DEFAULT_BYTES, MEMORY, MemoryLimit
 from crosswind.checkers.table import Calls
-from crosswind.checkers.verdict import Anomaly, Validity, Verdict
+from crosswind.checkers.verdict import Anomaly, Validity, Verdict, worst
 from crosswind.checkers.words import count
 
 EXIT_CODES = {Validity.YES: 0, Validity.NO: 1, Validity.UNKNOWN: 2, Validity.VACUOUS: 3}
@@ -36,7 +37,7 @@ _NULL_AT_FIRST = ("register", "cas-register", "kv", "rw-register")
 _ESCAPE = "crosswind-escape"
 _OWN = "module:NAME"
 # The exit code of several files is the first of these that any of them has.
-_WORST_FIRST = (1, EXIT_BAD_INPUT, 2, 3, 0)
+_WORST_FIRST = (1, EXIT_INTERNAL, EXIT_BAD_INPUT, 2, 3, 0)
 _SECONDS = {"ms": 0.001, "s": 1.0, "": 1.0, "m": 60.0, "h": 3600.0}
 _BYTES = {"": 1, "B": 1, "KB": 10**3, "MB": 10**6, "GB": 10**9, "KIB": 2**10, "MIB": 2**20, "GIB": 2**30}
 
@@ -90,7 +91,7 @@ class Judged:
 
     @property
     def exit_code(self) -> int:
-        return EXIT_CODES[self.verdict.valid] if self.verdict is not None else EXIT_BAD_INPUT
+        return exit_code([self.verdict]) if self.verdict is not None else EXIT_BAD_INPUT
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -192,8 +193,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     listed = "\n".join(f"  {name:<{width}}  {judge.summary}" for name, judge in JUDGES.items())
     parser.epilog = (
         f"models:\n{listed}\n  {_OWN:<{width}}  a checkers.linear.operations.Model of your own\n\n"
-        "exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input; of several files the worst, in the\n"
-        "order no, bad input, unknown, vacuous, yes"
+        "exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input, 70 internal error; of several files\n"
+        "the worst, in the order no, internal error, bad input, unknown, vacuous, yes"
     )
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
 
@@ -251,6 +252,13 @@ def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
     unused = [flag for flag, value in given.items() if value is not None and verdict.checker in CLASSICS]
     warnings = (f"{flag} has no effect: {verdict.checker} does not search for an order" for flag in unused)
     return replace(verdict, warnings=(*verdict.warnings, *warnings))
+
+
+def exit_code(verdicts: Sequence[Verdict]) -> int:
+    """Return the exit code of one history's verdicts. A violation counts even if another checker has failed."""
+    validity = worst(verdicts)
+    has_failed = any(FAILED_CHECKER in verdict.evidence for verdict in verdicts)
+    return EXIT_INTERNAL if has_failed and validity is not Validity.NO else EXIT_CODES[validity]
 
 
 def worst_code(codes: Collection[int]) -> int:

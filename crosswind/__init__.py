@@ -10,12 +10,17 @@
 
 from __future__ import annotations
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 from crosswind import _moved
 
 _moved.install()
+
+# For this command, Python imports the package and its libraries before any line of its __main__.py runs.
+if sys.argv[:1] == ["-m"] and "crosswind.checkers" in getattr(sys, "orig_argv", ()):
+    sys.excepthook = import_module("crosswind._bugs").end_process
 
 if TYPE_CHECKING:
     from crosswind.checkers.formats.reading import read_history

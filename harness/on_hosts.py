@@ -17,6 +17,7 @@ from typing import IO, Any, TypeVar, cast
 
 import cloudpickle
 
+from crosswind._bugs import child_command, raise_reported
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.netns.hosts.client_host import command
@@ -30,12 +31,14 @@ def call(function: Callable[[], T]) -> T:
     """Return what a copy of the function returns among the hosts, or raise what it raises."""
     __tracebackhide__ = True
     files = {name: file for name, module in [*sys.modules.items()] if (file := _file_of(module))}
-    with TemporaryFile() as request, TemporaryFile() as answer:
+    with TemporaryFile() as request, TemporaryFile() as answer, TemporaryFile() as report:
         pickle.dump((sys.path, sys.argv, sys.orig_argv, files, FLAGS, SESSION), request)
         cloudpickle.dump(function, request)
         request.seek(0)
         passed = [request.fileno(), answer.fileno()]
-        code = execute([sys.executable, "-P", "-m", __name__, *map(str, passed)], os.environ, pass_fds=passed)
+        program = child_command(__name__, *passed, report_fd=report.fileno())
+        code = execute(program, os.environ, pass_fds=[*passed, report.fileno()])
+        raise_reported(report.fileno())
         if code != 0:
             raise ClusterError(f"the process among the hosts ended with code {code}")
         answer.seek(0)

@@ -10,14 +10,15 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
+from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import leave
+from crosswind.harness.blame import internal_errors_named, is_deliberate, is_internal
 from crosswind.harness.commands import pasteable
 from crosswind.harness.judging.follower import Follower
 from crosswind.harness.judging.judge import judge
@@ -96,7 +97,7 @@ def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda p
     """Runs a plan to its report. A run that could not decide about time bounds alone, because the host was
     too slow, is repeated once; both are kept. Raises KeyboardInterrupt after saving; of a user's system also
     what ended the run early, such as a bug in its client, unless the verdict is no. Raises RecordError if the
-    run cannot be saved."""
+    run cannot be saved, and InternalError after an error inside Crosswind, unless the verdict is no."""
     __tracebackhide__ = True
     result = _once(plan, runs, show)
     if only_time_undecided(result.verdicts):
@@ -120,7 +121,12 @@ def _once(
     tuning: object = None,
 ) -> Result:
     __tracebackhide__ = True
-    run = partial(_in_this_process, plan, runs, show, schedule, tuning)
+
+    def run() -> Result:
+        __tracebackhide__ = True
+        with internal_errors_named():
+            return _in_this_process(plan, runs, show, schedule, tuning)
+
     if plan.network != HOSTS or (plan.references and has_own_host()):
         return run()
     from crosswind.harness import on_hosts
@@ -149,6 +155,8 @@ def _in_this_process(
                 run.save(crash)
             judged, counts = _judge(run, crash)
         run.publish(judged, runs)
+    if judged.validity is not Validity.NO:
+        _raise_internal(crash, judged, run.trial)
     if crash is not None:
         _raise_unless_judged(crash, judged, run.trial)
     verdicts, took_s = judged.verdicts or (), (time.monotonic_ns() - began_ns) / 1e9
@@ -171,6 +179,17 @@ def _drive(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
     except BaseException as error:  # pytest-timeout raises no Exception
         return _first(error)
     return None
+
+
+def _raise_internal(crash: BaseException | None, judged: Run, trial: Trial) -> None:
+    """Raise InternalError if Crosswind itself has failed in the run, in a fault or in a checker."""
+    __tracebackhide__ = True
+    for error in (crash, *(trial.harm.raised if trial.harm is not None else ())):
+        if error is not None and is_internal(error):
+            raise InternalError.of(error) from error
+    for verdict in judged.verdicts or ():
+        if FAILED_CHECKER in verdict.evidence:
+            raise InternalError(verdict.evidence[FAILED_CHECKER])
 
 
 def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> None:
@@ -332,7 +351,7 @@ class _Run:
                 f"{error.filename} cannot be written: {error.strerror}"
             )
         except Exception as error:
-            self.unsaved = self.unsaved or error
+            self.unsaved = self.unsaved or (error if is_deliberate(error) else InternalError.of(error))
 
     def read_back(self, crash: BaseException | None) -> Run:
         """Return the saved run, and write what the follower has not. Raises RecordError."""

@@ -254,7 +254,9 @@ class Trial:
             phases = self.facts["phases"]
             since_s = (self.clock.now_ns() - phases.get("load", phases["start"])) / 1e9
             began = "load" if "load" in phases else "run"
-            raise ClusterFailed(f"the cluster failed {since_s:.1f} s after the {began} began: {error}")
+            raise ClusterFailed(
+                f"the cluster failed {since_s:.1f} s after the {began} began: {error}"
+            ) from error
 
     async def _phases(self, cluster: Cluster, load: Load, phases: Phases) -> None:
         """Take a started cluster through the load and the faults, the healing and the final reads."""

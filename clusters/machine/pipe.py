@@ -1,7 +1,7 @@
 """Requests from one process to another over its stdin and stdout: JSON lines, answered in any order.
 
 A request {"id", "verb", arguments…} is answered by {"id", "ok": result} or {"id", "error": one line}. A
-line without an id is a notification.
+line without an id is a notification. After an unexpected error, the answer also has its "traceback".
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, HelperFailed
 
 LINE_BYTES = 2**22
 # The last line of a harness that ends in order.
@@ -29,6 +29,7 @@ class Pipe:
     who:           its name in errors
     news(message): called with each line that answers no request
     last_words():  text to add to an error that says it has ended
+    crash():       its traceback, if an unexpected error has ended it
     ended(error):  called when it has ended, also after `close`
     """
 
@@ -39,6 +40,7 @@ class Pipe:
         *,
         news: Tell = lambda message: None,
         last_words: Callable[[], str] = lambda: "",
+        crash: Callable[[], str] = lambda: "",
         ended: Callable[[ClusterError], None] = lambda error: None,
     ) -> None:
         self.pid = process.pid
@@ -46,6 +48,7 @@ class Pipe:
         self._who = who
         self._news = news
         self._last_words = last_words
+        self._crash = crash
         self._ended = ended
         self._asked = 0
         self._noise = ""
@@ -101,7 +104,7 @@ class Pipe:
             if waiting is None or waiting.done():
                 continue
             if "error" in message:
-                waiting.set_exception(ClusterError(message["error"]))
+                waiting.set_exception(_error(message["error"], message.get("traceback", "")))
             else:
                 waiting.set_result(message["ok"])
         for waiting in self._waiting.values():
@@ -111,7 +114,19 @@ class Pipe:
 
     def _gone(self) -> ClusterError:
         said = f": {self._noise}" if self._noise else ""
+        if crash := self._crash():
+            message = next((line for line in crash.splitlines()[1:] if line[:1].strip()), "")
+            return _error(f"{self._who} has failed: {message}", crash)
         return ClusterError(f"{self._who} (pid {self.pid}) has ended{said}{self._last_words()}")
+
+
+def _error(message: str, crash: str) -> ClusterError:
+    """Return the error of the other process. crash: its traceback, if it did not expect the error"""
+    if not crash:
+        return ClusterError(message)
+    error = HelperFailed(message)
+    error.__notes__ = [crash]  # Python 3.9 has no add_note
+    return error
 
 
 async def serve(requests: asyncio.StreamReader, verbs: object, tell: Tell) -> bool:
@@ -139,7 +154,24 @@ async def _answer(number: int, work: Awaitable[Any], tell: Tell) -> None:
         tell({"id": number, "error": str(error)})
     except Exception as error:  # without an answer, the caller would learn only of a timeout
         traceback.print_exc()
-        tell({"id": number, "error": f"{type(error).__name__}: {error}"})
+        tell({"id": number, "error": f"{type(error).__name__}: {error}", "traceback": traceback.format_exc()})
+
+
+def cancel_on_error(serving: asyncio.Task[Any]) -> None:
+    """Let an unexpected error in a callback or in another task end this one, with the traceback on stderr.
+
+    asyncio would only log it. A link whose callback has failed carries nothing more, so its caller would hang.
+    """
+
+    def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        error = context.get("exception")
+        if isinstance(error, Exception) and not isinstance(error, ConnectionError):
+            traceback.print_exception(type(error), error, error.__traceback__)
+            serving.cancel()
+        else:
+            print(context["message"], repr(error), file=sys.stderr)
+
+    serving.get_loop().set_exception_handler(handle)
 
 
 async def standard_streams() -> tuple[asyncio.StreamReader, Tell]:

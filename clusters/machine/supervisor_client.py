@@ -37,6 +37,7 @@ class Supervision:
             "the supervisor",
             news=lambda message: on_exit(message["exit"]),
             last_words=lambda: last_lines(log),
+            crash=lambda: _last_traceback(log),
             ended=on_end,
         )
 
@@ -81,6 +82,14 @@ class Supervision:
     async def close(self) -> None:
         """End the supervisor and all its children."""
         await self._pipe.close(ENDED_WITHIN_S)
+
+
+def _last_traceback(log: Path) -> str:
+    """Return a log from its last traceback on, or "" if it has none."""
+    with contextlib.suppress(OSError):
+        _, heading, rest = log.read_text(errors="replace").rpartition("Traceback (most recent call last):")
+        return heading and heading + rest.rstrip()
+    return ""
 
 
 def python_env(env: Mapping[str, str]) -> dict[str, str]:

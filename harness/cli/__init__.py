@@ -1,4 +1,4 @@
-"""The `crosswind` command."""
+"""The `crosswind` command. It imports the rest of Crosswind late, so that an import that fails gets one line too."""
 
 from __future__ import annotations
 
@@ -10,11 +10,7 @@ from dataclasses import dataclass
 from importlib import import_module
 from itertools import groupby
 
-from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError, Parser
-from crosswind.harness.cli.hiding import secrets_hidden
-from crosswind.harness.errors import ExecutorError, PlanError
-from crosswind.reports.secrets import hide
-from crosswind.reports.stored.record import RecordError
+from crosswind._bugs import guarded
 
 _RESULTS = "look at results"
 _BY_HAND = "inject faults by hand"
@@ -153,28 +149,38 @@ COMMANDS = (
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a command and return its exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input."""
-    words = sys.argv[1:] if argv is None else list(argv)
+    """Run a command and return its exit code: 0 yes, 1 no, 2 unknown, 3 vacuous, 64 bad input, 70 internal error."""
+    return guarded(lambda: _run(sys.argv[1:] if argv is None else list(argv)))
+
+
+def _run(words: list[str]) -> int:
+    from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
+    from crosswind.clusters.errors import ClusterError, HelperFailed
+    from crosswind.harness.cli.hiding import secrets_hidden
+    from crosswind.harness.errors import ExecutorError, PlanError
+    from crosswind.reports.secrets import hide
+    from crosswind.reports.stored.record import RecordError
+
     try:
         options = _parser(words[0] if words else "").parse_args(words)
     except SystemExit as stop:  # argparse has printed the error
         return EXIT_BAD_INPUT if stop.code else 0
-    except KeyboardInterrupt:  # while the command's modules were imported
-        return 130
     try:
         with nullcontext() if vars(options).get("format") == "json" else secrets_hidden():
             return int(options.act(options))
-    except (RecordError, PlanError, OptionError, ExecutorError) as error:
+    except HelperFailed:
+        raise
+    except (RecordError, PlanError, OptionError, ExecutorError, ClusterError) as error:
         print(hide(f"crosswind: {error}"), file=sys.stderr)
         return 1 if isinstance(error, AssertionError) else EXIT_BAD_INPUT  # 1: a violation that was not saved
-    except KeyboardInterrupt:
-        return 130
     except BrokenPipeError:
         return 0
 
 
 def _parser(asked: str) -> argparse.ArgumentParser:
     """Make a parser of all commands, with the arguments of the one that is used."""
+    from crosswind.checkers.cli import Parser
+
     parser = Parser(
         prog="crosswind",
         usage="crosswind [--version] COMMAND [--help] ...",
@@ -201,3 +207,4 @@ def _overview() -> Iterator[str]:
     for group, commands in groupby(COMMANDS, lambda command: command.group):
         yield f"\n{group}:"
         yield from (f"  {command.name:<9}{command.help}" for command in commands)
+    yield "\nEvery command exits with 64 after bad input, and with 70 after an error inside Crosswind."

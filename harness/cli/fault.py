@@ -7,10 +7,10 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 
+from crosswind._bugs import child_command
 from crosswind.checkers.cli import OptionError, duration_s
 from crosswind.clusters.machine.supervisor_client import python_env
 
@@ -104,7 +104,7 @@ def run(options: argparse.Namespace) -> int:
     asked = json.dumps(asdict(_asked(options)))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     guardian = subprocess.Popen(
-        [sys.executable, "-m", "crosswind.harness.cli.fault_process", asked],
+        child_command("crosswind.harness.cli.fault_process", asked),
         stdin=subprocess.PIPE,
         env=python_env(os.environ),
         start_new_session=True,

@@ -16,7 +16,7 @@ import sys
 
 from crosswind.checkers.cli import EXIT_BAD_INPUT
 from crosswind.clusters.container.named_containers import NamedContainers
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.clusters.process.named_processes import NamedProcesses
 from crosswind.harness.cli.fault import Asked
 from crosswind.harness.cli.fault_links import LinkFault
@@ -122,6 +122,8 @@ async def main(asked: Asked) -> int:
         loop.add_signal_handler(number, over.feed_eof)
     try:
         return await carry_out(asked, over)
+    except HelperFailed:
+        raise
     except ClusterError as error:
         print(f"crosswind: {error}", file=sys.stderr)
         return EXIT_BAD_INPUT

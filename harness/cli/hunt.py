@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec import structs
 
+from crosswind._bugs import InternalError
 from crosswind.checkers.cli import CONSISTENCY_FLAGS, EXIT_CODES, OptionError, duration_s
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.words import count
@@ -137,7 +138,7 @@ def _drive(hunt: Hunt, executor: Executor, at_a_time: int) -> bool:
     before = {it: signal.signal(it, lambda *_: hunt.interrupt()) for it in (signal.SIGINT, signal.SIGTERM)}
     try:
         drive(hunt, carry_out, executor, at_a_time)
-    except (ExecutorError, OSError) as error:
+    except (ExecutorError, InternalError, OSError) as error:
         if not hunt.findings:
             raise
         print(f"crosswind: {error}", file=sys.stderr)

@@ -86,7 +86,7 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
         _print_text(judged, options)
     if options.html is not None:
         _write(judged, options)
-    return files.EXIT_CODES[worst(verdicts)]
+    return files.exit_code(verdicts)
 
 
 def _run_options(models: Sequence[str | None], options: argparse.Namespace) -> dict[str, Any]:

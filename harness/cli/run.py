@@ -7,12 +7,20 @@ import os
 import sys
 from typing import NoReturn
 
+from crosswind._bugs import EXIT_INTERNAL
 from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
 from crosswind.harness.plugin.options import OPTIONS, RUNS_FLAG
 
 # {pytest's exit code: ours} for an interrupt, an internal error, bad input, and no run at all
-_CODES = {2: 130, 3: 1, 4: EXIT_BAD_INPUT, 5: 3}
-_PYTEST = f"import pytest; code = pytest.main(); raise SystemExit({_CODES}.get(code, code))"
+_CODES = {2: 130, 3: EXIT_INTERNAL, 4: EXIT_BAD_INPUT, 5: 3}
+_PYTEST = f"""\
+try:
+    import pytest
+    code = pytest.main()
+except Exception as error:
+    from crosswind._bugs import tell
+    code = tell(error)
+raise SystemExit({_CODES}.get(code, code))"""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.errors import ClusterError, HelperFailed
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import python_env
@@ -42,6 +42,8 @@ def run(options: argparse.Namespace) -> int:  # noqa: RET503
     if options.system and client_host.is_inside():
         try:
             return asyncio.run(_beside_nodes(options.system, options.nodes or NODES, program))
+        except HelperFailed:
+            raise
         except ClusterError as error:
             raise PlanError(f"--system={options.system}: {error}") from None
     if options.system:

@@ -9,7 +9,6 @@ import contextlib
 import os
 import signal
 import subprocess
-import sys
 import time
 from tempfile import TemporaryFile
 from typing import Any
@@ -17,6 +16,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from crosswind._bugs import child_command, raise_reported
 from crosswind.clusters.machine.scratch import MEMORY
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.netns.hosts import client_host
@@ -58,25 +58,26 @@ class Answer(Struct, frozen=True):
 
 
 def carry_out(job: Job) -> Answer:
-    """Run a job, as a task of an executor."""
+    """Run a job, as a task of an executor. Raises InternalError, unless the run has shown a violation."""
     began_s = time.monotonic()
     with (
         TemporaryFile() as request,
         TemporaryFile(dir=MEMORY if os.access(MEMORY, os.W_OK) else None) as reply,  # the disk may fill up
         TemporaryFile() as archive,
         TemporaryFile() as output,
+        TemporaryFile() as report,
     ):
         request.write(msgspec.msgpack.encode(job))
         request.seek(0)
         passed = request.fileno(), reply.fileno(), archive.fileno()
-        program = [sys.executable, "-P", "-m", "crosswind.harness.hunt.runner", *map(str, passed)]
+        program = child_command("crosswind.harness.hunt.runner", *passed, report_fd=report.fileno())
         with subprocess.Popen(
             client_host.command(program, as_child=False) if job.among_hosts else program,
             env=python_env(os.environ),
             stdin=subprocess.PIPE,  # the runner ends when this pipe closes
             stdout=output,
             stderr=output,
-            pass_fds=passed,
+            pass_fds=(*passed, report.fileno()),
             start_new_session=True,
         ) as process:
             in_time = _wait(process, began_s + job.within_s)
@@ -93,6 +94,8 @@ def carry_out(job: Job) -> Answer:
                 why = f"the run was not judged within {JUDGED_WITHIN_S:.0f} s after its time was up"
             had_not_begun = not in_time and process.returncode in (-signal.SIGINT, 128 + signal.SIGINT)
             outcome = Outcome(job.attempt, "unknown", words.visible(why), "start", broke=not had_not_begun)
+        if outcome.ending != "no":
+            raise_reported(report.fileno())
         if not in_time and outcome.ending in ("unknown", "dropped") and not outcome.broke:
             outcome.ending, outcome.why = "cut", ""
         outcome.took_s = round(time.monotonic() - began_s, 1)

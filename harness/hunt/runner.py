@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from crosswind._bugs import InternalError
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
@@ -61,6 +62,8 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
         again(plan, runs, steps, None)
     except UnsavedViolationError as unsaved:
         run = unsaved.run
+    except InternalError:
+        raise
     except BaseException as raised:  # the run is saved and judged as far as it got
         error = (raised.__cause__ or raised) if isinstance(raised, KeyboardInterrupt) else raised
         crash = (
@@ -171,7 +174,7 @@ def _main(request_fd: int, reply_fd: int, archive_fd: int) -> None:
             done = answer(job, Path(scratch), lambda it: os.write(reply_fd, msgspec.msgpack.encode(it)))
             with os.fdopen(archive_fd, "wb") as archive:
                 archive.write(done.archive)
-    except Exception:
+    except (OSError, RecordError, ClusterError):  # the machine's fault, such as a full disk
         traceback.print_exc()
         os._exit(1)
     os._exit(0)  # a client's thread may never end

@@ -74,6 +74,7 @@ class Injector:
         # What went wrong, in words; whether a fault could not be healed, so that no more are injected; and the
         # numbers of the steps that were left out.
         self.errors: list[str] = []
+        self.raised: list[Exception] = []  # by the faults' inject and heal
         self.stuck = False
         self.late_s = 0.0
         self.left_out: list[int] = []
@@ -253,6 +254,7 @@ class Injector:
         except Exception as error:
             failed = f"{step.action} failed: {error}"
             self.errors.append(f"{step.nemesis} {step.target}: {failed}")
+            self.raised.append(error)
             evidence = Evidence(took_effect=False, nodes=(), summary=failed)
             if step.action == "inject":
                 self._failed[step.number] = failed

@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from crosswind._bugs import FAILED_CHECKER, InternalError
 from crosswind.checkers import (
     CHECKERS,
     OF_ANY_SYSTEM,
@@ -225,7 +226,10 @@ def _check(name: str, checker: Checker, history: History, *, refuses: bool = Fal
             raise
         return Verdict(name, Validity.UNKNOWN, f"the evidence cannot be read: {error}")
     except Exception as error:  # a judge that fails has not judged, but the others still can
-        return Verdict(name, Validity.UNKNOWN, f"the checker itself failed: {type(error).__name__}: {error}")
+        line = str(InternalError.of(error))
+        return Verdict(
+            name, Validity.UNKNOWN, f"the checker itself failed: {line}", evidence={FAILED_CHECKER: line}
+        )
 
 
 def _workload(run: Run) -> type[Workload]:

@@ -11,6 +11,7 @@ from collections.abc import Generator
 
 import pytest
 
+from crosswind._bugs import EXIT_INTERNAL, InternalError
 from crosswind.harness.defaults import FLAGS, MARK, SEED_VARIABLE, SESSION, variable
 from crosswind.harness.plugin import moving, sharing
 from crosswind.harness.plugin.last_failed import failed_before
@@ -66,9 +67,14 @@ def pytest_configure(config: pytest.Config) -> None:
             setattr(config.option, option.flag, value)
     if not _wants_runs(config):
         return
-    from crosswind.harness.plugin.session import RunSession
+    try:
+        from crosswind.harness.plugin.session import RunSession
 
-    config.pluginmanager.register(RunSession(config), "crosswind-runs")
+        config.pluginmanager.register(RunSession(config), "crosswind-runs")
+    except pytest.UsageError:
+        raise
+    except Exception as error:
+        pytest.exit(f"crosswind: {InternalError.of(error)}", EXIT_INTERNAL)
 
 
 @pytest.hookimpl(wrapper=True)

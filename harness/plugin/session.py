@@ -12,8 +12,10 @@ from typing import Any, TextIO
 
 import pytest
 
+from crosswind._bugs import EXIT_INTERNAL, InternalError
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import temporary
+from crosswind.harness.blame import internal_errors_named
 from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError, RehearsalError
 from crosswind.harness.planning.plan import Plan
@@ -30,6 +32,8 @@ from crosswind.workloads.answers import ShapeError
 # The first part of a run's node id, where other tests have their file.
 NODE = "crosswind"
 _ROW = "crosswind"
+# The property of a run that an error inside Crosswind has ended.
+_INTERNAL = "crosswind-internal-error"
 
 
 class RunSession:
@@ -50,6 +54,7 @@ class RunSession:
         self._live = Path(self._worker["crosswind_live"] if self._worker else _temporary(config))
         self._failed = {name: plan for name, plan in self._named() if plan.to_json() in failed_before(config)}
         self._terminal: _Terminal | None = None
+        self._has_internal_error = self._has_violation = False
         config.addinivalue_line("markers", f"{MARK}: a run of a workload against a cluster under faults")
         self._select()
 
@@ -115,6 +120,9 @@ class RunSession:
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if self._terminal is not None:
             self._terminal.clear()
+        properties: dict[str, Any] = dict(report.user_properties)
+        self._has_internal_error |= _INTERNAL in properties
+        self._has_violation |= properties.get(_ROW, {}).get("verdict") == "no"
         name = report.nodeid.removeprefix(f"{NODE}::")
         if report.when == "call" and name != report.nodeid:
             self._failed.pop(name, None)
@@ -122,7 +130,9 @@ class RunSession:
                 self._failed[name] = dict(self._named())[name]
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_sessionfinish(self) -> None:
+    def pytest_sessionfinish(self, session: pytest.Session) -> None:
+        if self._has_internal_error and not self._has_violation and self._worker is None:
+            session.exitstatus = EXIT_INTERNAL
         if self._terminal is not None:
             self._terminal.close()
         if self._worker is None:
@@ -191,6 +201,12 @@ class RunItem(pytest.Item):
         root = self.config.rootpath
         try:
             result = run_plan(self._plan, root / RUNS, self._publisher.show)
+            with internal_errors_named():
+                row = _row(result, root)
+                failed = result.validity.value != "yes" and failure(result.directory)
+        except InternalError as error:
+            self.user_properties.append((_INTERNAL, str(error)))
+            raise pytest.fail.Exception(f"crosswind: {error}", pytrace=False) from None
         except (ClusterError, RecordError, RehearsalError, ShapeError) as error:
             said = "\n".join([str(error), *getattr(error, "__notes__", ())])
             raise pytest.fail.Exception(hide(said), pytrace=False) from None
@@ -202,9 +218,9 @@ class RunItem(pytest.Item):
             raise pytest.fail.Exception(hide(_told(error)), pytrace=False) from None
         finally:
             self._publisher.clear()
-        self.user_properties.append((_ROW, _row(result, root)))
-        if result.validity.value != "yes":
-            pytest.fail(failure(result.directory), pytrace=False)
+        self.user_properties.append((_ROW, row))
+        if failed:
+            pytest.fail(failed, pytrace=False)
 
     def add_report_section(self, when: str, key: str, content: str) -> None:
         """Drop what pytest captured: the run directory has the logs, and the last line is the command."""

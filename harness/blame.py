@@ -1,0 +1,52 @@
+"""Tells an error inside Crosswind from an error of the user's code, the system or the machine."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from crosswind._bugs import InternalError
+from crosswind.clusters.errors import HelperFailed
+
+# The systems under test, and the modules that call users' code. A method with the wrong parameters fails in its
+# caller, so the traceback of such a mistake has no frame of the user's.
+_NEAR_USERS = (
+    "crosswind.system.",
+    "crosswind.clusters.orchestrator.simulation.",
+    "crosswind.clusters.user.clients.",
+    "crosswind.harness.clients.client_processes",
+    "crosswind.nemesis.own",
+    "crosswind.workloads.own",
+)
+
+
+def is_deliberate(error: BaseException) -> bool:
+    """Return whether an error is of one of Crosswind's classes, whose messages are written for users."""
+    return type(error).__module__.startswith("crosswind.")
+
+
+def is_internal(error: BaseException) -> bool:
+    """Return whether an error is certainly Crosswind's own: no other code was running when it was raised."""
+    if any(isinstance(it, (InternalError, HelperFailed)) for it in (error, error.__cause__)):
+        return True
+    if not isinstance(error, Exception) or isinstance(error, (OSError, MemoryError)) or is_deliberate(error):
+        return False
+    modules = [str(frame.f_globals.get("__name__")) for frame, _ in traceback.walk_tb(error.__traceback__)]
+    ours = [it for it in modules if it.partition(".")[0] not in sys.stdlib_module_names]
+    return bool(ours) and all(it.startswith("crosswind.") and not it.startswith(_NEAR_USERS) for it in ours)
+
+
+@contextmanager
+def internal_errors_named() -> Iterator[None]:
+    """Raise InternalError in place of an error of the block that is Crosswind's own."""
+    __tracebackhide__ = True
+    try:
+        yield
+    except InternalError:
+        raise
+    except Exception as error:
+        if is_internal(error):
+            raise InternalError.of(error) from error
+        raise
