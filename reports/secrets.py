@@ -23,16 +23,28 @@ _PASSWORD = (
 _AMBIGUOUS = r"token|credential|signature|(?:_|\b)auth\b|session_?id"
 _NAME = rf"(?:{_PASSWORD}|(?P<ambiguous>{_AMBIGUOUS}))[\w-]{{0,30}}+"
 _VALUE = r"""(?:b?\\?"(?P<double>[^"\n]*)|b?\\?'(?P<single>[^'\n]*)|(?P<bare>[^\s&"']*[^\s&"',;)}\]]))"""
+# What may stand between a name and its value: spaces, or the end of a line if the next line holds only a value. A
+# quoted value may also follow the prefix of a log's line.
+_GAP = (
+    r"[ \t]*+(?:\r?\n[ \t]*+"
+    r"""(?:(?=b?\\?["']|\S*[^\s:][ \t\r]*(?:\n|$))|[^\n"']{1,80}+(?="[^"\n]*",?\r?(?:\n|$))))?"""
+)
+_KEY = r"[A-Z ]{0,20}PRIVATE KEY(?: BLOCK)?-----"
+_KEY_LINE = r"(?:[^\n]*[a-z\d+/=]{40}|[ \t]*[\w+/=]+)\r?(?=\n|$)"
 # In each pattern, the last group that matched is the secret.
 _PATTERNS = [
     re.compile(pattern, re.IGNORECASE)
     for pattern in (
-        r"-----BEGIN [A-Z ]{0,20}PRIVATE KEY-----([^-]*)",
+        # A private key: whole, without its end, or without its beginning.
+        rf"-----BEGIN {_KEY}((?:(?!-----)[\s\S]){{0,20000}}+(?=-----END)|[^-\n]*(?:\n{_KEY_LINE})*)",
+        rf"(?m)^((?:[ \t]*+[\w+/=]++\r?\n){{1,200}}+)[ \t]*-----END {_KEY}",
+        # A block of YAML.
+        rf"{_NAME}: *[|>][-+]? *\r?\n((?P<indent>[ \t]++)[^\n]*(?:\n(?P=indent)[^\n]*)*)",
         r"://[^\s:/@]{0,200}:([^\s/]{1,500})@",
         r"\bbearer +([\w.~+/=-]{4,})",
         r"""(?:authorization|cookie)["']?(?::(?!:)|[=,]) *b?["']?([^\n"']+)""",
         r"""\bauth=\(["'][^"'\n]{0,200}["'], *["']([^"'\n]+)""",
-        rf"""{_NAME}\\?["']? ?(?::(?!:)|=(?!=)) *{_VALUE}""",
+        rf"""{_NAME}\\?["']? ?(?::(?!:)|=(?!=)){_GAP}{_VALUE}""",
         rf"--[\w-]{{0,30}}?{_NAME} +(?!--){_VALUE}",
         rf"(?:requirepass|masterauth|identified by|password(?= ')) +{_VALUE}",
         r"""(?-i:["']AUTH["'],?|\bAUTH) ++(?!->|→|#\d|\(\d)([^\n]+)""",  # but not the name of an exchange
@@ -81,13 +93,13 @@ class Secrets:
         self.values = sorted({*self.values, *usable}, key=len, reverse=True)
 
     def hide(self, text: str) -> str:
-        """Return the text with *** in place of each secret."""
+        """Return the text with *** in place of each secret. It keeps its number of lines."""
         for value in self.values:
             if value in text:
                 text = (
                     re.sub(rf"(?<!\d){value}(?!\d)", HIDDEN, text)
                     if value.isdecimal()
-                    else text.replace(value, HIDDEN)
+                    else text.replace(value, _stars(value))
                 )
         if _HINT.search(text.lower()):
             for pattern in _PATTERNS:
@@ -106,6 +118,11 @@ def learn(system: object = None) -> None:
     known().add(Secrets(system).values)
 
 
+def learn_settings(settings: Mapping[str, object]) -> None:
+    """Hide the secrets among settings, such as those that a node is started with, for the rest of this process."""
+    known().add(_values_of(settings))
+
+
 def hide(text: str) -> str:
     """Return the text with *** in place of each secret that this process can recognize."""
     return known().hide(text)
@@ -122,7 +139,16 @@ def _hidden(found: re.Match[str]) -> str:
     if _is_evidence(found):
         return found[0]
     start, end = found.span(found.lastindex or 0)
-    return found.string[found.start() : start] + HIDDEN + found.string[end : found.end()]
+    return (
+        found.string[found.start() : start]
+        + _stars(found.string[start:end])
+        + found.string[end : found.end()]
+    )
+
+
+def _stars(secret: str) -> str:
+    """Return *** for each line of a secret."""
+    return "\n".join(line and HIDDEN for line in secret.split("\n")) or HIDDEN
 
 
 def _is_evidence(found: re.Match[str]) -> bool:
@@ -148,6 +174,8 @@ def _values_of(settings: Mapping[str, object]) -> Iterator[str]:
                 if len(secret) >= _SHORTEST:
                     quoted = (json.dumps(secret), json.dumps(secret, ensure_ascii=False), repr(secret))
                     yield from (secret, quote(os.fsencode(secret), safe=""), *(it[1:-1] for it in quoted))
+                    # A log may put a prefix before each line.
+                    yield from (line.strip() for line in secret.splitlines() if "-----" not in line)
 
 
 def _secrets_in(name: str, value: str | Iterable[object]) -> list[str]:

@@ -26,7 +26,7 @@ from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.actions import actions_of
 from crosswind.clusters.user.clients.client import UNCERTAIN, Calls, UserClient, describe
 from crosswind.clusters.user.clients.routes import ClientRoutes
-from crosswind.clusters.user.layout import Layout
+from crosswind.clusters.user.layout import Layout, expect_arguments
 from crosswind.clusters.user.options import Options
 from crosswind.system.commands import Shell
 from crosswind.system.description import Description, Hook
@@ -65,6 +65,7 @@ class Described(ABC):
     _data_dir: Path
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str]) -> None:
+        expect_arguments(Description.of(system))
         self.description = Description.of(system).instantiated()
         self.layout = self.layout_of(self.description, nodes)
         self.roles = self.layout.roles
@@ -85,6 +86,8 @@ class Described(ABC):
         self._ask_timeout_s = max(0.5, self.options.timeout_s / 4)  # of `leads` and `members`
         self._draws = Random(f"{seed}/any-node")
         self._calls = Calls()
+        # Gets the settings that a node is about to start with, since they may hold secrets.
+        self.on_start: Callable[[Mapping[str, object]], None] = lambda settings: None
         self._direct: dict[str, Node] = {}  # as the harness and its clients see them
         self._routes = ClientRoutes(self._direct)
         # {node: number of its leadership}, of those that lead by their last answer.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -39,6 +40,7 @@ class Layout:
         system = Description.of(system)
         if not system.parts:
             raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")
+        expect_arguments(system)
         roles, ports = {}, {}
         for role, part in system.parts.items():
             for node in _names(role, part):
@@ -75,6 +77,18 @@ class Layout:
         names_clients = len(set(roles.values())) > 1 and system.clients is not None
         equal = not groups and not names_clients and all(of == ports[nodes[0]] for of in ports.values())
         return cls(roles, ports, tuple(nodes) if equal else _served(system, roles, ports), equal)
+
+
+def expect_arguments(system: Description) -> None:
+    """Raise ClusterError if a role is a class that cannot be made without arguments."""
+    for role, part in system.parts.items():
+        try:
+            if isinstance(part.source, type):
+                inspect.signature(part.source).bind()
+        except ValueError:  # a class of an extension has no signature
+            continue
+        except TypeError as error:
+            raise ClusterError(f"role {role} is a class: {error}; write {part.source.__name__}(…)") from None
 
 
 def _names(role: object, part: Description) -> list[str]:

@@ -83,6 +83,10 @@ class Roles(Described, Supervised):
                 f"{name} runs already, so only its connections can be harmed; aim at another role"
             )
 
+    async def expect_supervisor(self) -> None:
+        """Raise ClusterError, with the reason, if the supervisor does not answer."""
+        await self._ask("running")
+
     async def hear_exits(self) -> None:
         """Wait for the news of commands that are ending. They lose their command line before their sockets close."""
         # A trap resets its caller at once, while the node that it has killed may still look alive. The supervisor
@@ -219,9 +223,11 @@ class Roles(Described, Supervised):
             for file, content in how.files.items():
                 (node.directory / file).write_text(str(content))
         command = command_of(how, first=node.first_start, is_root=self._is_root(name))
+        env = {key: str(value) for key, value in how.env.items()}
+        self.on_start({**how.files, "env": env, "command": command})
         written = self._outputs[name].sizes()
         self._down.discard(name)
-        facts = await self._spawn(name, command, {key: str(value) for key, value in how.env.items()})
+        facts = await self._spawn(name, command, env)
         if facts["pid"] != facts["was_pid"]:
             self.starts[name] = self.starts.get(name, 0) + 1
             self._outputs[name].begin(written)

@@ -58,7 +58,7 @@ from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.operator.upgrade import Upgrade
 from crosswind.nemesis.schedule import lacking
 from crosswind.nemesis.targets import aimed_at
-from crosswind.reports.secrets import learn
+from crosswind.reports.secrets import learn, learn_settings
 from crosswind.system import SYSTEMS
 from crosswind.system.description import Description
 from crosswind.system.loading import WORKLOAD, LoadError, fresh, is_own, load, name_of
@@ -447,7 +447,9 @@ def new_cluster(
     backend = backend_of(system, network)
     if not system.is_local:  # its clients have no links
         how = {name: value for name, value in how.items() if name not in ("clients", "scripted", "decrypt")}
-    return backend(system, seed, _names(system, nodes), data_dir=directory, **how)
+    cluster = backend(system, seed, _names(system, nodes), data_dir=directory, **how)
+    cluster.on_start = learn_settings
+    return cluster
 
 
 def _names(system: Description, nodes: int) -> tuple[str, ...]:

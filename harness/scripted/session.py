@@ -28,7 +28,7 @@ from crosswind.harness.scripted.loop import Loop
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Nemesis, Step
 from crosswind.nemesis.targets import ends_of
-from crosswind.reports.secrets import Secrets, learn
+from crosswind.reports.secrets import known, learn
 
 STORY_LINES = 20
 _HEADING = "what Crosswind did"
@@ -47,7 +47,7 @@ class Session:
     def __init__(self, system: Any, seed: int) -> None:
         self._scratch = temporary()
         learn(system)
-        self.secrets, self._seed = Secrets(system), seed
+        self.secrets, self._seed = known(), seed
         self.directory, self.began_s = Path(self._scratch.name), time.monotonic()
         self.cluster: Any = None
         self.own_faults: dict[str, Nemesis] = {}
@@ -189,6 +189,11 @@ class Session:
         said = [f"{_HEADING} (seed {self._seed}):", *self.story()[-STORY_LINES:]]
         if not isinstance(error, (NoEffect, Crashed)):
             said += [node + lines for node in self.cluster.nodes if (lines := self._last_lines(node))]
+        try:
+            if self.loop.is_open and isinstance(self.cluster, Roles):
+                self.loop.do(self.cluster.expect_supervisor())
+        except ClusterError as failure:  # then the test has only seen its connections end
+            said.append(str(failure))
         others = [note for note in getattr(error, "__notes__", ()) if not note.startswith(_HEADING)]
         vars(error)["__notes__"] = [*others, "\n".join(said)]
 

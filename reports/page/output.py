@@ -14,12 +14,15 @@ from typing import BinaryIO
 
 from crosswind.reports import words
 from crosswind.reports.measure import Measured
+from crosswind.reports.secrets import hide
 from crosswind.reports.stored.record import Run
 from crosswind.reports.stored.secret_places import LOGS
 
 # Lines shown of a long excerpt's start and end, and of a log that was quiet at the time.
 FIRST_LINES, LAST_LINES, _EARLIER_LINES = 8, 16, 3
 _LINE_CHARACTERS, _READ_BYTES = 400, 65_536
+# More than the longest private key.
+_CONTEXT_BYTES = 16_384
 _COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 # A time of day after a date: with a year, as glog writes it (I1225), or as syslog does (Dec 25).
 _TIMESTAMP = re.compile(
@@ -144,6 +147,10 @@ def _last(log: BinaryIO, start: int, end: int, most: int) -> list[str]:
 
 
 def _lines(log: BinaryIO, start: int, end: int) -> list[str]:
-    log.seek(start)
-    text = _COLOUR.sub("", log.read(max(0, end - start)).decode(errors="backslashreplace"))
-    return [words.shorten(line.expandtabs(4), _LINE_CHARACTERS) for line in text.splitlines() if line.strip()]
+    """Return the lines between two offsets. They are hidden together with those before, where a secret may begin."""
+    if end <= start:
+        return []
+    before = log.read(start - log.seek(max(0, start - _CONTEXT_BYTES)))
+    text = hide(_COLOUR.sub("", (before + log.read(end - start)).decode(errors="backslashreplace")))
+    lines = text.split("\n", before.count(b"\n"))[-1].splitlines()
+    return [words.shorten(line.expandtabs(4), _LINE_CHARACTERS) for line in lines if line.strip()]

@@ -1,6 +1,7 @@
 import base64
 import gzip
 import html
+import io
 import json
 import re
 
@@ -14,7 +15,7 @@ from crosswind.harness.cli import main
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION
 from crosswind.reports import words
-from crosswind.reports.page import svg
+from crosswind.reports.page import output, svg
 from crosswind.reports.page.html import write_report
 from crosswind.reports.page.template import Verbatim, _shown
 from crosswind.reports.secrets import Secrets, known
@@ -48,6 +49,57 @@ def test_what_looks_like_a_secret_is_hidden(line):
     hidden = Secrets().hide(f"before\n{line}\nafter")
     assert "swordfish" not in hidden
     assert hidden.startswith("before\n") and hidden.endswith("\nafter")
+
+
+BEGIN, END = (f"-----{it} RSA PRIVATE KEY-----" for it in ("BEGIN", "END"))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        f"{BEGIN}\nswordfish\nswordfish==\n{END}",
+        f"{BEGIN}\nProc-Type: 4,ENCRYPTED\n\nswordfish\n{END}",
+        f"2030-01-01 {BEGIN}\r\n2030-01-01 swordfish\r\n2030-01-01 {END}",
+        f"{BEGIN}\nswordfish\nswordfish",
+        f"  swordfish\n  swordfish\n  {END}",
+        '{"password":\n    "a swordfish",',
+        '10:00 "password":\n10:00   "swordfish"',
+        "Password:\r\nswordfish",
+        "db:\n  password: |\n    one swordfish\n    two swordfish",
+    ],
+)
+def test_a_secret_of_several_lines_is_hidden_and_the_next_line_stays(lines):
+    hidden = Secrets().hide(f"it starts\n{lines}\n  panic: no leader")
+    assert "swordfish" not in hidden
+    assert hidden.startswith("it starts\n") and hidden.endswith("\n  panic: no leader")
+    assert hidden.count("\n") == lines.count("\n") + 2
+
+
+@pytest.mark.parametrize("text", ["password:\npanic: no leader", "secret:\n  name: db", "token:\n 1234567"])
+def test_the_line_after_a_name_stays_unless_it_is_only_a_secret(text):
+    assert Secrets().hide(text) == text
+
+
+def test_an_excerpt_that_begins_within_a_key_hides_it():
+    log = f"1: {BEGIN}\n2: swordfish\n3: swordfish\n4: {END}\n5: panic\n".encode()
+    assert output._lines(io.BytesIO(log), log.index(b"3: "), len(log)) == ["***", f"***{END}", "5: panic"]
+
+
+@pytest.mark.slow
+def test_the_secrets_that_start_returns_are_hidden():
+    class Talks:
+        def start(self, node, nodes):
+            script = 'echo "using $API_TOKEN, $0"; echo "$TLS_KEY" | sed "s/^/log: /"; exit 3'
+            env = {"API_TOKEN": "swordfish", "TLS_KEY": "marlin one\nmarlin two"}
+            return crosswind.Start(["sh", "-c", script, "public"], env=env)
+
+        def ready(self, node):
+            return False
+
+    with pytest.raises(ClusterError, match=r"using \*\*\*, public") as raised, crosswind.start(db=Talks()):
+        pass
+    assert "marlin" not in str(raised.value)
+    known.cache_clear()
 
 
 def test_the_secrets_of_roles_are_hidden_anywhere():
