@@ -1,4 +1,4 @@
-"""The arguments of `run`, `start` and `explore`: their types, and the error for a wrong keyword.
+"""The arguments of `run`, `start` and `explore`: their types, and the errors for a wrong keyword or type.
 
 Users' classes need no base class, so the types of their objects are protocols. A class itself is a `type`.
 """
@@ -6,18 +6,45 @@ Users' classes need no base class, so the types of their objects are protocols. 
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping
+import re
+import reprlib
+from collections.abc import Callable, Collection, Mapping, Sequence
 from difflib import get_close_matches
 from functools import wraps
+from numbers import Integral, Real
 from pathlib import Path
-from typing import Any, ParamSpec, Protocol, TypeAlias, TypeVar
+from types import NoneType, UnionType
+from typing import (
+    Any,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypeAlias,
+    TypeVar,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
+from crosswind._bugs import InternalError
 from crosswind.harness.errors import PlanError
 from crosswind.system.interface import System
 from crosswind.system.servers import External
 
 P = ParamSpec("P")
 R = TypeVar("R")
+_NAMES: dict[Any, str] = {
+    str: "a text",
+    int: "a whole number",
+    float: "a number",
+    bool: "True or False",
+    dict: "a dict",
+    Path: "a path",
+    re.Pattern: "a regular expression",
+    Callable: "a function",
+    NoneType: "None",
+}
 
 
 class HasStart(Protocol):
@@ -60,12 +87,16 @@ CheckLike: TypeAlias = Callable[..., object] | HasCheck | str | Path
 
 
 class KeywordError(PlanError, TypeError):
-    """A keyword that the function does not have."""
+    """A keyword that the function does not have, or a value of a wrong type."""
 
 
 def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
-    """Make a function answer a wrong keyword with the right one."""
-    parameters = inspect.signature(function).parameters
+    """Make a function answer a wrong keyword with the right one, and a wrong type with the expected one.
+
+    Types are compared only once the function has stumbled, so that every value that works stays allowed.
+    """
+    signature = inspect.signature(function)
+    parameters = signature.parameters
     names = [name for name, it in parameters.items() if it.kind is not it.VAR_KEYWORD]
     takes_roles = len(names) < len(parameters)
 
@@ -77,6 +108,51 @@ def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
             if not takes_roles or (close and isinstance(kwargs[name], (int, float, str))):
                 hint = f"did you mean {close[0]}?" if close else f"it has: {', '.join(names)}"
                 raise KeywordError(f"crosswind.{function.__name__} has no keyword {name}; {hint}")
-        return function(*args, **kwargs)
+        given = signature.bind(*args, **kwargs).arguments
+        try:
+            return function(*args, **kwargs)
+        except (TypeError, AttributeError, ValueError, InternalError) as error:
+            if not isinstance(error, PlanError) and (wrong := _wrong_type(function, given)):
+                raise KeywordError(f"crosswind.{function.__name__} got {wrong}") from None
+            raise
 
     return checked
+
+
+def _wrong_type(function: Callable[..., object], given: Mapping[str, object]) -> str:
+    """Return a sentence about the first argument that does not fit its annotation, or "" if all do."""
+    hints = get_type_hints(function)
+    for name, value in given.items():
+        if not _fits(value, hint := hints[name]):
+            expected = dict.fromkeys(filter(None, map(_name, _alternatives(hint))))
+            return f"{name}={reprlib.repr(value)}; expected {' or '.join(expected)}"
+    return ""
+
+
+def _alternatives(hint: Any) -> tuple[Any, ...]:
+    return get_args(hint) if get_origin(hint) in (Union, UnionType) else (hint,)
+
+
+def _fits(value: object, hint: Any) -> bool:
+    for one in _alternatives(hint):
+        kind = get_origin(one) or one
+        if kind is Literal:
+            fits = value in get_args(one)
+        elif kind in (list, tuple, Sequence, Collection):
+            fits = isinstance(value, (list, tuple, set, frozenset)) and all(
+                _fits(it, get_args(one)[0]) for it in value
+            )
+        else:  # any object may be one of the user's
+            fits = kind not in _NAMES or isinstance(value, {float: Real, int: Integral}.get(kind, kind))
+        if fits:
+            return True
+    return False
+
+
+def _name(hint: Any) -> str:
+    kind = get_origin(hint) or hint
+    if kind is Literal:
+        return " or ".join(map(repr, get_args(hint)))
+    if kind in (list, tuple, Sequence, Collection):
+        return f"a list, each item {_name(get_args(hint)[0])}".removesuffix(", each item ")
+    return _NAMES.get(kind, "")

@@ -233,12 +233,12 @@ def _step(position: int, data: Any, known: Known) -> Step:
 
 
 def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
-    """Return the options that a step may leave out, each with its first value: `pick`, and those without effect."""
+    """Return the first value of each option that a step may leave out: `pick`, switches, and those without effect."""
     optional = ("pick", *(nemesis.ignored(target) if isinstance(nemesis, IgnoresOptions) else ()))
     return {
         name: choices.low if isinstance(choices, Range) else choices[0]
         for name, choices in nemesis.options.items()
-        if name in optional and not isinstance(choices, Text)
+        if (name in optional or choices == (False, True)) and not isinstance(choices, Text)
     }
 
 

@@ -87,7 +87,7 @@ class Description:
         said = {name: value for name in KNOWN if (value := getattr(system, name, None)) is not None}
         has_parts = said.keys().isdisjoint(("start", "compose", "nodes"))
         roles = said["roles"] if has_parts and isinstance(said.get("roles"), Mapping) else {}
-        return cls(system, {role: cls.of(part) for role, part in roles.items()}, **said)
+        return cls(system, {role: cls.of(_ready_made(part)) for role, part in roles.items()}, **said)
 
     def instantiated(self) -> Description:
         """Make an object of the class and of each role's class, and read those, since `__init__` may say more."""
@@ -131,7 +131,9 @@ class Description:
 
     @property
     def client_methods(self) -> frozenset[str]:
-        return frozenset(name for name in dir(self.Client) if not name.startswith("_")) - {_MAX_VALUE}
+        """The public names of the Client. A subclass takes an inherited method away by setting it to None."""
+        names = (name for name in dir(self.Client) if not name.startswith("_") and name != _MAX_VALUE)
+        return frozenset(name for name in names if getattr(self.Client, name, ...) is not None)
 
     @property
     def max_value_bytes(self) -> object:
@@ -187,6 +189,19 @@ def lacks(name: str) -> bool:
 def is_package(name: str) -> bool:
     """Return whether this Python can import a name."""
     return name.isidentifier() and (spec := find_spec(name)) is not None and spec.origin is not None
+
+
+def _ready_made(role: object) -> object:
+    """Return an object of a ready-made role that lacks its brackets. Only the object knows what it `requires`."""
+    if isinstance(role, type) and not issubclass(role, External) and _is_made_by_us(role):
+        return role()
+    return role
+
+
+def _is_made_by_us(kind: type) -> bool:
+    return next(it for it in kind.__mro__ if "__init__" in vars(it)).__module__.startswith(
+        "crosswind.system.servers."
+    )
 
 
 def _kind(thing: object) -> type:

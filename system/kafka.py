@@ -28,7 +28,7 @@ class Kafka(System):
 
     network: Network = "hosts"
     ports = {"kafka": 9092}
-    requires = {**kafka.requirements(), "confluent_kafka": "pip install 'crosswind[kafka]'"}
+    requires = {**kafka.requirements(), "confluent_kafka": "pip install 'confluent-kafka>=2.12'"}
     uncertain = ("confluent_kafka.KafkaException",)
     not_promised = ("power-off", "crash-point-power")
     failover_s = 10.0  # a new controller is elected, and then waits for the session of the broker to end

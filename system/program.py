@@ -6,7 +6,7 @@ import os
 import re
 import shlex
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -55,6 +55,10 @@ class Program:
         versions: Sequence[str] | None = None,
         can_downgrade: bool | str | None = None,
     ) -> None:
+        if env and not isinstance(env, Iterable):
+            raise TypeError(
+                f"Program got env={env!r}; expected a dict, such as {{'PORT': '{{listen.port}}'}}"
+            )
         self.command, self.setup, self.env = _split(command), _split(setup), dict(env or {})
         self.ports = dict(port) if isinstance(port, Mapping) else {} if port is None else {"main": port}
         self.restart, self.count, self.root, self.parser = restart, count, root, parser
@@ -115,4 +119,6 @@ class Program:
 
 
 def _split(command: Command) -> list[object]:
+    if not isinstance(command, Iterable):
+        raise TypeError(f"Program got the command {command!r}; expected a text, or a list of words")
     return [*shlex.split(command)] if isinstance(command, str) else [*command]

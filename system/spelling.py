@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import contextlib
 import inspect
+import re
 import sys
 import warnings
 from collections.abc import Iterable
@@ -13,6 +14,10 @@ from functools import cache
 UNKNOWN = "means nothing to Crosswind"
 # From this length on, a name may have two slips, or one in its first letter.
 _LONG = 8
+# What users write in place of the unit `_s`.
+_UNIT = re.compile(
+    r"_?(m?secs?|(milli)?seconds?|millis|ms|mins?|minutes?|time|timeout|duration|delay)(_m?s)?$"
+)
 # Words that are close to a known name.
 _ORDINARY = (
     *("addr", "cap", "case", "cast", "clone", "closed", "composed", "counts", "court", "delivered"),
@@ -43,9 +48,11 @@ def warn(texts: Iterable[str]) -> None:
 
 
 def is_close(name: str, known: str) -> bool:
-    """Return whether a name looks like a slip for a known one. Case, underscores and the unit `_s` do not count."""
+    """Return whether a name looks like a slip for a known one. Case, underscores and units of time do not count."""
     if name in _ORDINARY:
         return False
+    if known.endswith("_s") and _UNIT.sub("", name.lower()).replace("_", "") == known[:-2].replace("_", ""):
+        return True
     name, unitless, known = (it.lower().replace("_", "") for it in (name, known.removesuffix("_s"), known))
     if len(known) >= _LONG:
         return name == unitless or _is_within(2 if name[:1] == known[0] else 1, name, known)

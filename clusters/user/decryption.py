@@ -71,7 +71,7 @@ class Decryption:
                 )
             self.links |= dict.fromkeys(pairs, f"{caller} -> {server}")
         if named and not find_spec("trustme"):
-            raise ClusterError("decrypt needs trustme: pip install 'crosswind[tls]'")
+            raise ClusterError("decrypt needs trustme: pip install 'trustme>=1.2.1'")
         self._directory, self._ask, self._certificate = directory, ask, ""
 
     @contextlib.asynccontextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 from pathlib import Path
 
 from crosswind import system
@@ -18,7 +19,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(options: argparse.Namespace) -> int:
     file: Path = options.file
     if file.suffix != ".py":
-        raise PlanError(f"{file}: expected the name of a Python file, such as {file.with_suffix('.py')}")
+        is_folder = file.name in ("", "..") or os.path.isdir(file)  # noqa: PTH112
+        example = file / "mydb.py" if is_folder else file.with_suffix(".py")
+        raise PlanError(f"{file}: expected the name of a Python file, such as {example}")
     text = EXAMPLE.read_text(encoding="utf-8").replace(EXAMPLE.name, str(file))
     try:
         with file.open("x", encoding="utf-8") as new:

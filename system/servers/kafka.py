@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import shutil
@@ -77,6 +78,10 @@ class Kafka:
                 raise ValueError(
                     f'Kafka got the topic {topic!r}; expected names, such as Kafka("orders", "mails")'
                 )
+        if not isinstance(port, int):
+            raise ValueError(f"Kafka got port={port!r}; expected a number, such as port=9092")
+        if home and not isinstance(home, (str, os.PathLike)):
+            raise ValueError(f"Kafka got home={home!r}; expected the folder of an unpacked Kafka")
         self.topics, self.settings = topics, settings
         self.ports = {"kafka": port, "controller": port + 1, "direct": port + 2}
         self._home, self.requires = home, requirements(home)
