@@ -159,15 +159,17 @@ class Supervisor(Tapping, ProcessVerbs):
         self.network.skip_delays(skips=True)
         self._gate = self._taps.gate = Gate(self._taps, workers, self._lock_waits, activity)
 
-    async def advance(self, number: int | None, keep_reply: bool, wait_s: float) -> dict[str, Any]:
-        """Release a step, or wait up to wait_s for traffic. Then wait a while for everything to come to rest.
+    async def advance(self, numbers: list[int], keep_reply: bool, wait_s: float) -> dict[str, Any]:
+        """Release steps, or wait up to wait_s for traffic. Then wait a while for everything to come to rest.
 
-        Result: {"quiet": whether it has, "steps": as Gate.report, "lifted": whether a fault has ended the holding}.
+        Result: {"quiet": whether it has, "steps": as Gate.report, "lifted": whether a fault has ended the holding,
+        "armed": whether a fault still waits for its exchange}.
         """
-        if number is not None:
+        for number in numbers:
             self._gate.release(number, keep_reply=keep_reply)
         is_quiet = await self._gate.rest(wait_s, 0.5)
-        return {"quiet": is_quiet, "steps": self._gate.report(), "lifted": self._taps.gate is None}
+        steps, taps = self._gate.report(), self._taps
+        return {"quiet": is_quiet, "steps": steps, "lifted": taps.gate is None, "armed": bool(taps.armed)}
 
     async def free_steps(self) -> dict[str, Any]:
         """Result: {"since": the index of the log's next entry}."""

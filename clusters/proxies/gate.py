@@ -23,8 +23,10 @@ from crosswind.clusters.proxies.taps import Tap, Taps
 ASK_AFTER_S = 0.002
 # After this time it is guessed to wait: if the database denies it, and if it cannot be asked.
 SLOW_S, UNASKED_S = 3.0, 0.5
+GAVE_UP = "its caller closed the connection while it was held"
 _LOOK_S = 0.001
 _REDIS_KEY = re.compile(rb"\*\d+\r\n\$\d+\r\n\w+\r\n\$\d+\r\n([^\r]*)")
+_READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
 
 
 @dataclass(eq=False, slots=True)
@@ -93,8 +95,8 @@ class Gate:
         self._stir()
         for request in self._requests.values():
             if request.tap is tap:
-                if request.state == "held" and not tap.is_hit:
-                    request.doubt = "its caller closed the connection while it was held"
+                if request.state in ("held", "answered") and not tap.is_hit:
+                    request.doubt = GAVE_UP
                 request.state = "done"
 
     def _is_step(self, tap: Tap, exchange: Exchange) -> bool:
@@ -163,9 +165,13 @@ class Gate:
         databases, behind = self._databases(), set[Tap]()
         due = []
         for request in self._requests.values():
-            if request.state in ("held", "sent", "waits") and request.tap not in behind:
+            if request.state != "done" and request.tap not in behind:
                 behind.add(request.tap)
-                if request.state != "held" and request.tap.link[1] in databases and not request.doubt:
+                if (
+                    request.state in ("sent", "waits")
+                    and request.tap.link[1] in databases
+                    and not request.doubt
+                ):
                     due.append(request)
         for request in sorted(due, key=lambda it: it.state == "waits"):
             if not await self._waits(request):
@@ -196,6 +202,23 @@ class Gate:
         return waits
 
 
+def _autocommits(exchange: Exchange) -> bool:
+    """Tell whether this is an SQL statement outside a transaction. Of MySQL, every statement counts."""
+    if exchange.protocol not in ("postgres", "mysql"):
+        return False
+    is_open = exchange.protocol == "postgres" and exchange.reply.endswith((b"Z\0\0\0\5T", b"Z\0\0\0\5E"))
+    return not (is_open or (exchange.name or "").startswith(("COMMIT", "ROLLBACK")))
+
+
+def _reads_too(exchange: Exchange) -> bool:
+    """Tell whether SQL may write what depends on rows that it does not lock: it has a query, or several statements."""
+    name = exchange.name or ""
+    if name.startswith("SELECT") and ", " not in name:
+        return sql.may_deadlock([name], exchange.request)  # it calls a user's function
+    is_several = ", " in name or name.startswith(("MERGE", "CALL", "DO"))
+    return is_several or _READS_ROWS.search(exchange.request) is not None
+
+
 def _facts(request: _Request) -> Facts:
     exchange, name = request.exchange, request.exchange.name or ""
     if exchange.protocol == "redis":
@@ -223,6 +246,8 @@ def _facts(request: _Request) -> Facts:
         "touches": [*map(hash, itertools.islice(touches, 32))],
         "writes": writes,
         "harmless": exchange.harmless,
+        "autocommits": (autocommits := _autocommits(exchange)),
+        "is_compound": autocommits and _reads_too(exchange),
         "deadlock": is_deadlock(exchange),
         "doubt": request.doubt,
     }

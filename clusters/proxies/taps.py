@@ -365,6 +365,8 @@ class Tap:
         self._is_hit |= fate not in (None, "hold")
         if gate and self._is_hit:
             gate.leave(self)
+        elif waiting and side == "reply":  # the server's end of the stream must not overtake a held reply
+            fate = fate or "hold"
         return b"".join(passed), fate
 
     def _pass(self, piece: Piece) -> tuple[bytes, Fate | None]:

@@ -9,16 +9,28 @@ from __future__ import annotations
 import heapq
 import itertools
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from crosswind.harness.scripted.schedule import Choice
 from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.order import spell_order
-from crosswind.reports.exploration.result import ORDERS
+from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
+from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Point
 
 FIRST = "the first order"
 _ALIKE = "an equal function starts there in another order"
+# How often steps are released at once.
+SAMPLES = 30
+_SAMPLED = (
+    "a statement that reads and writes is not atomic, and whether two overlap is up to the server;"
+    f" releasing them at once {SAMPLES} times is only a sample"
+)
+# Of a retry with up to this many further tries, the others go on after each. Of a longer one, only after the last.
+_FEW_POLLS = 10
+# A poll that was cut off after fewer requests than this may well have a limit.
+_MANY_POLLS = 25
+# The ranks of orders with a mark. Those without one have 0 to 3 for each switch.
+_RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4}
 # The server, the table or key (None: any), and whether the step writes it.
 _Access = tuple[str, int | None, bool]
 
@@ -28,7 +40,7 @@ class Order:
     """An order to try. The least goes first.
 
     switches: how often it stops an actor that could go on. rank: lower if those moments are at conflicting steps
-    seen: the actor and label of each step of the trial that it branches from, after `at` steps, to `actor`
+    seen: the turn and label of each step of the trial that it branches from, after `at` steps, to the turn `actor`
     """
 
     switches: int = 0
@@ -46,7 +58,7 @@ class Order:
         return self.beginning or FIRST
 
     def is_followed_by(self, choices: Sequence[Choice]) -> bool:
-        taken = [(it.actor, it.label) for it in choices[: self.at + 1]]
+        taken = [(it.turn, it.label) for it in choices[: self.at + 1]]
         return not self.actor or (
             taken[:-1] == [*self.seen[: self.at]] and bool(taken) and taken[-1][0] == self.actor
         )
@@ -55,12 +67,25 @@ class Order:
 class Orders:
     """The orders that are known and not tried yet. Each is in the account from the moment it is known."""
 
-    def __init__(self, most_switches: int, account: Account) -> None:
-        self._most, self._account = most_switches, account
-        self._queue, self._numbers = [Order()], itertools.count(1)
+    def __init__(self, most_switches: int, account: Account, fault: Point | None = None) -> None:
+        self._most, self._account, self.fault = most_switches, account, fault
+        self._unit = FAULTS if fault else ORDERS
+        self._queue: list[Order] = []
+        self._numbers = itertools.count(1)
         # The fewest switches of an order that was taken, and not tried.
         self._missed = most_switches + 1
-        account.add(ORDERS, FIRST)
+        # The polls that do not end by themselves, and the pairs of steps that have an order with AT_ONCE.
+        self._endless: set[tuple[str, ...]] = set()
+        self._paired: set[frozenset[tuple[str, str, int]]] = set()
+        if fault is None:
+            self._add(Order())
+
+    def recovery(self, fault: Point, choices: Sequence[Choice], hit_at: int) -> Orders:
+        """Return the orders of up to one switch that leave a trial after its fault has hit."""
+        orders = Orders(min(self._most, 1), self._account, fault)
+        orders._endless = self._endless
+        orders._branch(Order(at=hit_at), choices)
+        return orders
 
     def __len__(self) -> int:
         return len(self._queue)
@@ -79,35 +104,124 @@ class Orders:
 
     def leave_out(self, order: Order, reason: str) -> None:
         self._missed = min(self._missed, order.switches)
-        self._account.leave_out(ORDERS, order, reason)
+        self._account.leave_out(self._unit, self._case(order), reason)
 
     def tried(self, order: Order, choices: Sequence[Choice]) -> None:
         """Note that an order was followed, and add those that leave it after its beginning."""
-        self._account.tried(ORDERS, order)
-        seen, accesses = [(it.actor, it.label) for it in choices], [*map(_accesses, choices)]
+        if not self.fault:  # the outcome of a fault's trial decides its entry
+            self._account.tried(ORDERS, order)
+        if not choices:
+            return
+        if AT_ONCE in order.beginning:
+            self._account.leave_out(ORDERS, order, _SAMPLED)
+        elif choices[order.at].is_endless:
+            self._note_endless(choices[order.at])
+        else:
+            self._branch(order, choices)
+
+    def _case(self, order: Order) -> str:
+        return f"{RACE} {order}{WITH}{self.fault}" if self.fault else str(order)
+
+    def _add(self, order: Order) -> None:
+        if order.switches <= self._most:
+            self._account.add(self._unit, self._case(order))
+            heapq.heappush(self._queue, order)
+
+    def _note_endless(self, choice: Choice) -> None:
+        if choice.poll:
+            self._endless.add(choice.poll[1:])
+        said = f"{choice.actor} still repeated {choice.label} after {len(choice.polls)} more requests"
+        if len(choice.polls) < _MANY_POLLS:
+            said, effect = f"{said}, so it was not seen to give up; shorten its pauses", Effect.INCOMPLETE
+        else:
+            said, effect = f"{said}, and was taken never to give up", Effect.NONE
+        self._account.leave_out(BLIND_SPOTS, said, said, effect)
+
+    def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
+        seen, accesses = [(it.turn, it.label) for it in choices], [*map(_accesses, choices)]
         # {actor: {access: the first and the last step that has it}}
         spans: dict[str, dict[_Access, list[int]]] = defaultdict(dict)
         for at, choice in enumerate(choices):
             for access in accesses[at]:
                 spans[choice.actor].setdefault(access, [at, at])[1] = at
-        for at in range(order.at + bool(order.actor), len(choices)):
+        spent = [0, *itertools.accumulate(it.switches for it in choices)]
+        for at in range(order.at, len(choices)):
             choice = choices[at]
-            if (switches := order.switches + bool(choice.running)) > self._most:
+            for mark, cost, steps, turn in self._marked(choices, at, seen):
+                rank = order.rank + _RANKS[mark]
+                switches = max(spent[at] + cost, int(mark == AT_ONCE))
+                self._add(Order(switches, rank, next(self._numbers), steps, len(steps), turn))
+            if order.actor and at == order.at:  # the trial that it branches from has added the other actors
                 continue
+            if choice.poll and choice.poll[1:] not in self._endless and _lets_others_go(choices, at):
+                turn = choice.poll[0] + TO_ITS_END
+                self._add(Order(spent[at], _RANKS[TO_ITS_END], next(self._numbers), seen, at, turn))
             for actor in (it for it in (*choice.ready, *choice.alike) if it != choice.actor):
+                is_switch = choice.running not in ("", actor)
+                if spent[at] + is_switch > self._most:
+                    continue
                 coming = [it for it, (_, last) in spans[actor].items() if last > at]
                 past = [it for it, (first, _) in spans[choice.actor].items() if first < at]
                 # The likeliest race is at a conflicting step that follows another, or a look at the same data.
                 follows = _conflict(past, coming) or _conflict(past, accesses[at], or_reads=True)
-                rank = 2 * (not _conflict(accesses[at], coming)) + (not follows)
-                new = Order(
-                    switches, order.rank + rank * bool(choice.running), next(self._numbers), seen, at, actor
-                )
+                rank = order.rank + is_switch * (2 * (not _conflict(accesses[at], coming)) + (not follows))
+                new = Order(spent[at] + is_switch, rank, next(self._numbers), seen, at, actor)
                 if actor in choice.alike:
-                    self._account.leave_out(ORDERS, new, _ALIKE, Effect.NONE)
+                    self._account.leave_out(self._unit, self._case(new), _ALIKE, Effect.NONE)
                 else:
-                    self._account.add(ORDERS, new)
-                    heapq.heappush(self._queue, new)
+                    self._add(new)
+
+    def _marked(
+        self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]]
+    ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
+        """Yield the other ways to take a step: the mark, the switches it costs, the steps before, and the last turn."""
+        choice = choices[at]
+        for count in range(len(choice.polls) - 1 if len(choice.polls) <= _FEW_POLLS else 0):
+            polls = [(choice.actor, label) for label in choice.polls[:count]]
+            yield TO_ITS_END, 0, [*seen[:at], *polls], choice.actor
+        if choice.mark or not choice.is_request:
+            return
+        if choice.request and choice.request.may_be_slow:
+            yield SLOW, choice.switches + 1, seen[:at], choice.actor + SLOW
+        if not self.fault and at + 1 < len(choices) and _may_overlap(choice, other := choices[at + 1]):
+            pair = frozenset((it.actor, it.label, _nth_write(choices, it)) for it in (choice, other))
+            if pair not in self._paired:
+                self._paired.add(pair)
+                yield (
+                    AT_ONCE,
+                    choice.switches,
+                    [*seen[:at], (choice.actor + AT_ONCE, choice.label)],
+                    other.actor,
+                )
+
+
+def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
+    """Tell whether an actor that polls gives way here, and was not kept polling by the order before."""
+    before, choice = choices[at - 1], choices[at]
+    was_kept = before.poll is not None and before.poll[0] == before.actor and before.actor not in before.ready
+    return choice.actor != before.actor and not was_kept
+
+
+def _may_overlap(first: Choice, second: Choice) -> bool:
+    """Tell whether two steps are writes of different actors that may do together what they do in neither order."""
+    if not (
+        first.request and second.request and second.is_request and second.actor in first.ready + first.alike
+    ):
+        return False
+    a, b = first.request.facts, second.request.facts
+    is_pair = (
+        first.actor != second.actor and a["target"] == b["target"] and a["autocommits"] and b["autocommits"]
+    )
+    # The second may have found nothing to do only because the first had ended.
+    both_write = not first.request.is_fruitless and (b["writes"] or b["is_compound"])
+    return bool(is_pair and both_write and (a["is_compound"] or b["is_compound"]))
+
+
+def _nth_write(choices: Sequence[Choice], choice: Choice) -> int:
+    """Count the earlier steps of the same actor and label that had an effect."""
+    earlier = itertools.takewhile(lambda it: it is not choice, choices)
+    alike = (it.request for it in earlier if (it.actor, it.label) == (choice.actor, choice.label))
+    return sum(not it.is_fruitless for it in alike if it)
 
 
 def _accesses(choice: Choice) -> list[_Access]:

@@ -6,8 +6,9 @@ import contextlib
 import time
 from collections.abc import Callable
 
+from crosswind.clusters.proxies.gate import GAVE_UP
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.orders import Orders
+from crosswind.harness.explore.orders import SAMPLES, Orders
 from crosswind.harness.explore.points import Selection
 from crosswind.harness.explore.progress import Progress
 from crosswind.harness.explore.runner import FailsWithoutFault, Runner
@@ -17,7 +18,16 @@ from crosswind.harness.explore.timers import Timers
 from crosswind.harness.scripted import App, NoEffect
 from crosswind.harness.scripted.schedule import Choice, Trace
 from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.order import RACE, WITH, is_serial, overlaps, parse_order, spell_order
+from crosswind.reports.exploration.order import (
+    AT_ONCE,
+    RACE,
+    REPLAYS,
+    WITH,
+    is_serial,
+    overlaps,
+    parse_order,
+    spell_order,
+)
 from crosswind.reports.exploration.result import (
     BLIND_SPOTS,
     FAULTS,
@@ -32,6 +42,13 @@ from crosswind.reports.exploration.result import (
 # How often an order is run before it counts as one that does not repeat.
 ATTEMPTS = 3
 _POLLS = "an actor that seemed to poll let the others go first, so orders with more polls were not tried"
+_ASSUMED = (
+    "a request was taken to be atomic, unless it is SQL that reads and writes,"
+    " and so was an actor's code between two requests"
+)
+_ONE_SWITCH = "faults were tried within the orders of up to one switch"
+_SAME_BEGINNING = "an order that begins alike has this fault, and the orders of its recovery were listed"
+_LIFTED = "after `crash` or `restart` the actors run freely, so no orders of that recovery were tried"
 
 
 class OrderedScenario(Scenario):
@@ -144,10 +161,10 @@ class RaceExplorer:
                 self._scenario.traces.append(first)
                 raise error from None
 
-    def _try_faults(self) -> None:
-        """Try each fault at each exchange of each order that has passed."""
+    def _try_faults(self, orders: Orders) -> None:
+        """Try each fault at each exchange of each order that has passed, and then the orders of each recovery."""
         account, planned = self._result.account, []
-        for passed in self._result.having(Outcome.OK):
+        for passed in (it for it in self._result.having(Outcome.OK) if AT_ONCE not in it.order):
             listed = Account()
             points = self._faults.plan([passed.messages], self._runner.immortal(), listed)
             planned += [Trial(it, order=passed.order) for it in points]
@@ -156,23 +173,44 @@ class RaceExplorer:
                 case = f"{RACE} {passed.order}{WITH}{it.case}" if it.unit == FAULTS else it.case
                 account.leave_out(it.unit, case, it.reason, it.effect, it.size)
         self._progress.total += len(planned)
+        account.leave_out(BLIND_SPOTS, _ONE_SWITCH, _ONE_SWITCH, Effect.NONE)
+        # {(a fault, the turns until it hit): the orders that go on from there}
+        recoveries: dict[tuple[Point | None, tuple[str, ...]], Orders] = {}
         for trial in planned:
-            if reason := self._why_stop():
+            turns = tuple(parse_order(trial.order))
+            if any((trial.point, turns[:at]) in recoveries for at in range(len(turns) + 1)):
+                account.leave_out(FAULTS, trial.name, _SAME_BEGINNING, Effect.NONE)
+                self._progress.total -= 1
+            elif reason := self._why_stop():
                 account.leave_out(FAULTS, trial.name, reason)
             else:
-                self._conclude(self._run(trial.order, trial.point)[0])
+                done, trace = self._run(trial.order, trial.point)
+                if trace.is_lifted:
+                    self._gap(_LIFTED)
+                elif done.point and done.outcome is Outcome.OK and trace.hit_at is not None:
+                    key = done.point, tuple(it.turn for it in trace.choices[: trace.hit_at])
+                    if key not in recoveries:
+                        recoveries[key] = orders.recovery(done.point, trace.choices, trace.hit_at)
+                self._conclude(done)
+        for recovery in recoveries.values():
+            self._try_orders(recovery, 1)
+            self._leave_out(recovery)
+
+    def _leave_out(self, orders: Orders) -> None:
+        while orders:
+            orders.leave_out(orders.take(), self._why_stop())
 
     def _search(self) -> None:
         result, orders = self._result, Orders(self._switches, self._result.account)
+        result.account.leave_out(BLIND_SPOTS, _ASSUMED, _ASSUMED, Effect.NONE)
         try:
             self._try_orders(orders, 1, brief=not self._faults.has_faults)
             if self._faults.has_faults:
-                self._try_faults()
+                self._try_faults(orders)
             self._try_orders(orders, self._switches)
         finally:
             result.bound = orders.bound
-        while orders:
-            orders.leave_out(orders.take(), self._why_stop())
+        self._leave_out(orders)
         for sentence, effect in self._timers.left_out():
             result.account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
         steps = [step for it in self._passed for step in it.steps]
@@ -187,20 +225,27 @@ class RaceExplorer:
     def _try_orders(self, orders: Orders, most_switches: int, *, brief: bool = True) -> None:
         while orders and orders.next_switches <= most_switches and not self._why_stop():
             order = orders.take()
-            trial, trace = self._follow(order.beginning, order.is_followed_by, brief=brief)
-            is_followed = not trace.left and order.is_followed_by(trace.choices)
-            if is_followed or trial.outcome is Outcome.FAIL:
-                orders.tried(order, trace.choices if is_followed else ())
-            else:
-                trial.outcome = Outcome.NOT_HIT
-                orders.leave_out(
-                    order, "the order did not repeat; timers or earlier runs may change the steps"
+            trial, trace = self._follow(order.beginning, orders.fault, order.is_followed_by, brief=brief)
+            reason = ""
+            if trial.outcome is Outcome.FAIL and _was_held_too_long(trace):
+                reason = (
+                    "it failed while the others waited for a poll to end, perhaps since a timeout had expired"
                 )
+            elif trial.outcome is not Outcome.FAIL and (
+                trace.left or not order.is_followed_by(trace.choices)
+            ):
+                reason = "the order did not repeat; timers or earlier runs may change the steps"
+            if reason:
+                trial.outcome = Outcome.NOT_HIT
+            else:
+                orders.tried(order, trace.choices if trial.outcome is Outcome.OK else ())
             self._progress.total = len(self._result.trials) + 1 + len(orders)
             self._conclude(trial)
+            if reason:
+                orders.leave_out(order, reason)
 
     def _repeat(self, order: str, point: Point | None) -> None:
-        trial, trace = self._run(order, point) if point else self._follow(order)
+        trial, trace = self._run(order, point) if point else self._follow(order, samples=REPLAYS)
         self._progress.total, self._result.is_replay = 1, True
         if point is None:
             self._result.account.tried(ORDERS, order)
@@ -210,15 +255,24 @@ class RaceExplorer:
         self._conclude(trial)
 
     def _follow(
-        self, order: str, is_followed: Callable[[list[Choice]], bool] = bool, *, brief: bool = True
+        self,
+        order: str,
+        point: Point | None = None,
+        is_followed: Callable[[list[Choice]], bool] = bool,
+        *,
+        brief: bool = True,
+        samples: int = SAMPLES,
     ) -> tuple[Trial, Trace]:
-        """Run an order until it fails, or is followed and no timer adds to it. Return the last run."""
-        for _ in range(ATTEMPTS):
-            trial, trace = self._run(order, brief=brief)
-            if trial.outcome is Outcome.FAIL:
+        """Run an order until it fails, or is followed and no timer adds to it. Return the last run.
+
+        samples: how often to run it if it releases steps at once
+        """
+        for _ in range(samples if AT_ONCE in order else ATTEMPTS):
+            trial, trace = self._run(order, point, brief=brief)
+            if trial.outcome is not Outcome.OK:
                 break
-            is_disturbed = self._timers.has_disturbed(order, trace)
-            if not (is_disturbed or trace.left) and is_followed(trace.choices):
+            is_disturbed = point is None and self._timers.has_disturbed(order, trace)
+            if not (is_disturbed or trace.left or AT_ONCE in order) and is_followed(trace.choices):
                 break
         return trial, trace
 
@@ -237,7 +291,7 @@ class RaceExplorer:
         return trial, trace
 
     def _describe(self, trial: Trial, trace: Trace) -> Trial:
-        trial.order, trial.steps = spell_order(it.actor for it in trace.choices), trace.steps
+        trial.order, trial.steps = spell_order(it.turn for it in trace.choices), trace.steps
         trial.switches = sum(it.is_switch for it in trace.steps)
         trial.longest_hold_s, trial.guesses = trace.longest_hold_s, [*trace.doubts]
         if trace.has_polls:
@@ -259,16 +313,15 @@ class RaceExplorer:
             result.overlapped += overlaps(trial.steps)
         else:
             trial.steps = []
-        if trial.point is None:
-            for sentence in trial.guesses:
-                self._gap(sentence)
+        for sentence in trial.guesses:
+            self._gap(sentence)
         result.record(trial)
         self._progress.done(trial)
 
     def _confirm(self, trial: Trial) -> Trial:
         """Repeat a trial that has failed, and so has ended its cluster."""
         if trial.point is None:
-            return self._follow(trial.order)[0]
+            return self._follow(trial.order, samples=REPLAYS)[0]
         for _ in range(ATTEMPTS):
             again, trace = self._run(trial.order, trial.point)
             if again.outcome is Outcome.FAIL or not trace.left:
@@ -277,6 +330,12 @@ class RaceExplorer:
 
     def _gap(self, sentence: str) -> None:
         self._result.account.leave_out(BLIND_SPOTS, sentence, sentence)
+
+
+def _was_held_too_long(trace: Trace) -> bool:
+    """Tell whether a poll went on in vain, or until a caller whose request was held gave up."""
+    has_given_up = any(GAVE_UP in it for it in trace.doubts)
+    return any(it.is_endless or (it.polls and has_given_up) for it in trace.choices)
 
 
 def _shared(one: Trial, other: Trial) -> int:

@@ -28,7 +28,7 @@ class Timers:
         """Note a run, and tell whether it had a step or a doubt that this order is not known to have."""
         kinds: set[_Kind] = {(it,) for it in trace.doubts}
         for choice in trace.choices:
-            if choice.request is None:
+            if choice.request is None or not choice.is_request:
                 continue
             facts = choice.request.facts
             if choice.actor in {*NAMES}:

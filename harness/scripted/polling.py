@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -9,7 +10,7 @@ from dataclasses import dataclass, field
 from crosswind.clusters.facts import Facts
 from crosswind.reports.exploration.order import Step
 
-_NOTHING = ("empty", "0", "error")
+NOTHING = ("empty", "0", "error")
 # The most requests between two of one poll.
 _BETWEEN = 3
 
@@ -23,26 +24,59 @@ class Request:
     slept: bool
     since_s: float = field(default_factory=time.monotonic)
     step: Step | None = None
-    # Whether its reply has woken a worker, and is a step of its own.
+    # Whether its reply has come, and is a step of its own: it has woken a worker, or it is slow.
     is_kept: bool = False
+    is_slow: bool = False
+    # Whether another actor could go on when its reply came.
+    may_be_slow: bool = False
+    # The earlier request that it repeats after a pause, if nothing but failed attempts came between them.
+    repeats: Request | None = None
 
     @property
     def state(self) -> str:
         return str(self.facts["state"])
 
     @property
-    def has_changed(self) -> bool:
-        """Tell whether a poll may have another answer after it."""
+    def kind(self) -> tuple[object, ...]:
+        """Return what the requests of one poll have in common, even if they carry the time."""
+        return self.facts["target"], self.facts["label"], *self.facts["touches"]
+
+    @property
+    def is_fruitless(self) -> bool:
+        """Tell whether it only read, or answered as a failed attempt does."""
         facts = self.facts
-        frees = facts["label"].startswith(("COMMIT", "ROLLBACK")) and not facts["harmless"]
-        return bool(frees or not (facts["harmless"] or facts["outcome"] in _NOTHING))
+        frees = facts["label"].startswith(("COMMIT", "ROLLBACK"))
+        return bool(facts["harmless"] or (facts["outcome"] in NOTHING and not frees))
+
+    def is_news_to(self, actor: str) -> bool:
+        """Tell whether an actor's poll may have another answer after it.
+
+        A write that answers 0 or nil may have changed data, as HSET does. Only its repeats are taken to have failed,
+        since two actors that try for one lock would otherwise wake each other forever.
+        """
+        if not self.is_fruitless:
+            return True
+        is_repeat = self.repeats is not None and self.repeats.facts["outcome"] == self.facts["outcome"]
+        return not (self.facts["harmless"] or actor == self.actor or is_repeat)
+
+
+def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -> Request | None:
+    """Return the attempt that a request repeats after a pause, unless a request has succeeded since."""
+    slept = request.slept
+    for earlier in itertools.takewhile(lambda it: it.is_fruitless, reversed(taken)):
+        if earlier.actor == request.actor:
+            is_equal = earlier.facts["content"] == request.facts["content"]
+            if slept and (is_equal if is_function else earlier.kind == request.kind):
+                return earlier
+            slept |= earlier.slept
+    return None
 
 
 def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool) -> bool:
     """Tell whether a function asks the same once more. is_alone: no other actor is under way, so it hardly waits"""
     same = between = 0
     for earlier in reversed(taken):
-        if earlier.has_changed or between > _BETWEEN:
+        if earlier.is_news_to(request.actor) or between > _BETWEEN:
             break
         if earlier.actor == request.actor:
             is_same = earlier.facts["content"] == request.facts["content"]
@@ -59,17 +93,17 @@ def has_slept(request: Request, taken: Sequence[Request]) -> bool:
 
 def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool) -> bool:
     """Tell whether a worker looks for a job, and can find none. have_ended: of the functions"""
-    if not have_ended and not any(it.has_changed or it.actor == request.actor for it in taken):
+    if not have_ended and not any(it.is_news_to(request.actor) or it.actor == request.actor for it in taken):
         return True
     same = []
     for earlier in reversed(taken):
         is_own = earlier.actor == request.actor
-        if earlier.has_changed and not (is_own and request.slept):
+        if earlier.is_news_to(request.actor) and not (is_own and request.slept):
             break
         same += [earlier] * (is_own and earlier.facts["label"] == request.facts["label"])
     if same and request.slept:
         return True
-    if same and same[0].facts["outcome"] in _NOTHING:  # a job, too, may find nothing twice
+    if same and same[0].facts["outcome"] in NOTHING:  # a job, too, may find nothing twice
         return len(same) > 2 or not have_ended
     return _repeats(request, taken) >= 20
 

@@ -15,27 +15,31 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from crosswind.clusters.facts import Facts
-from crosswind.harness.scripted.polling import Request, function_polls, has_slept, worker_polls
+from crosswind.harness.scripted.polling import Request, function_polls, has_slept, repeated, worker_polls
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.order import Step
+from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END, Step, split_turn
 
 # How long an actor may be silent before the next one moves: if all threads sleep, and if it computes or is in `sleep`.
 PATIENCE_S, BUSY_S = 0.25, 10.0
 # How long other threads may run, when every actor has its next step.
 RESTLESS_S = 2.0
 MOST_STEPS = 2_000
+# How long a poll may go on alone before it counts as endless. Common leases and timeouts are longer.
+MOST_POLLS, POLLING_S = 200, 4.0
 NAMES = string.ascii_uppercase
 _LOOK_S = 0.01
 # Their clients send the requests of several threads on one connection.
 _MULTIPLEXED = ("http2", "grpc", "amqp", "kafka")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Choice:
     """A moment at which one of several actors could go on.
 
     ready: those actors. running: the one that moved last, if it is among them. request: the step that was taken
     alike: those left out of `ready`, since an equal function has not started either
+    poll: the actor that moved last, its code and its request, if it lets the others go first since it polls
+    polls: with the mark TO_ITS_END, the labels of the steps that this turn took. is_endless: whether it was cut off
     """
 
     actor: str
@@ -44,6 +48,23 @@ class Choice:
     label: str = ""
     request: Request | None = None
     alike: tuple[str, ...] = ()
+    mark: str = ""
+    poll: tuple[str, str, str] | None = None
+    polls: list[str] = field(default_factory=list)
+    is_endless: bool = False
+
+    @property
+    def turn(self) -> str:
+        return self.actor + self.mark
+
+    @property
+    def is_request(self) -> bool:
+        """Tell whether the step sends a request, and is no start and no arrival of a reply."""
+        return bool(self.request and self.request.step and self.request.step.label == self.label)
+
+    @property
+    def switches(self) -> int:
+        return (self.running not in ("", self.actor)) + (self.mark == SLOW)
 
 
 @dataclass(slots=True)
@@ -52,6 +73,8 @@ class Trace:
 
     doubts: sentences on guesses, and on orders that cannot be tried. left: whether the order could not be followed
     deadlock: its waits. longest_hold_s: how long a request was held at most
+    hit_at: the number of choices before the last fault had hit. is_lifted: whether a fault has ended the holding
+    idle: the nodes and labels of the polls of workers that have no job
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -62,6 +85,9 @@ class Trace:
     has_polls: bool = False
     deadlock: str = ""
     longest_hold_s: float = 0.0
+    hit_at: int | None = None
+    is_lifted: bool = False
+    idle: set[tuple[str, str]] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +98,7 @@ class Stage:
     alike: for each function, the place of the first that equals it. workers: the nodes without a port
     """
 
-    advance: Callable[[int | None, bool, float], Facts]
+    advance: Callable[[list[int], bool, float], Facts]
     start: Callable[[int], Future[object]]
     is_in_sleep: Callable[[int], bool]
     alike: Sequence[int]
@@ -96,6 +122,11 @@ class Schedule:
         self._owners: dict[int, str] = {}
         self._given_up: set[str] = set()
         self._moved = self._running = ""
+        # The kinds of the workers' polls for a job, the requests answered since the last choice, and the step that
+        # waits for the next.
+        self._job_polls: set[tuple[object, ...]] = set()
+        self._answered: list[Request] = []
+        self._joined: list[int] = []
         self._victim: tuple[Request, str] | None = None
         self._slept_s = 0.0
         self.is_stopped = False
@@ -162,34 +193,77 @@ class Schedule:
             self._doubt(f"{actor} repeated {self._label(request)} without a pause, and was guessed to poll")
         return polls
 
+    def _retries(self, actor: str) -> Request | None:
+        """Return an actor's next step if that is a poll which may end by itself, unlike a worker's poll for a job."""
+        request = self._next(actor)
+        return request if request and request.kind not in self._job_polls and self._polls(actor) else None
+
     def _choose(self, ready: list[str], able: list[str]) -> None:
-        while self._order and self._order[0] not in able:
+        while self._order and split_turn(self._order[0])[0] not in able:
             self._trace.left = True
             self._order.popleft()
+        is_overtaken = False
+        while self._answered:
+            answered = self._answered.pop()
+            others = [it for it in ready if it != answered.actor]
+            answered.may_be_slow = bool(others) and not answered.is_kept
+            if others and answered.is_kept and answered.is_slow:
+                ready, is_overtaken = others, True
         running = self._running if self._running in ready else ""
-        actor = self._order.popleft() if self._order else running or min(ready, key=self._last_turn)
+        actor, mark = split_turn(
+            self._order.popleft() if self._order else running or min(ready, key=self._last_turn)
+        )
         fresh = [at for at, it in enumerate(self._functions) if it not in self._started]
         kinds = self._stage.alike
         alike = tuple(NAMES[at] for at in fresh if any(kinds[it] == kinds[at] for it in fresh if it < at))
-        is_switch, self._running = bool(running) and actor != running, actor
+        choice = Choice(actor, tuple(it for it in ready if it not in alike), running, alike=alike, mark=mark)
+        if not running and (retry := self._retries(last := self._running)):
+            code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
+            choice.poll = last, code, self._label(retry)
+        is_switch, self._running = (bool(running) or is_overtaken) and actor != self._running, actor
         self._start(actor)
-        request = self._next(actor)
-        if request is None:
-            step = Step(actor, "starts", is_switch=is_switch)
-        elif request.is_kept:
-            step = Step(actor, f"gets the reply to {self._label(request)}", is_switch=is_switch)
+        choice.request = self._next(actor)
+        step = self._enter(actor, choice.request)
+        choice.label, step.is_switch = step.label, is_switch and not self._joined
+        self._trace.choices.append(choice)
+        following = split_turn(self._order[0])[0] if self._order else ""
+        if not (request := choice.request):
+            joined, self._joined = self._joined, []
+            self._settle(joined)
+        elif mark == AT_ONCE and following in {*able} - {actor} and not (self._joined or request.is_kept):
+            self._start(following)
+            self._joined, step.at_once = [request.facts["number"]], True
         else:
-            step = request.step = Step(actor, self._label(request), self._link(request), is_switch=is_switch)
+            if request.facts["source"] == CLIENT and request.facts["protocol"] in _MULTIPLEXED:
+                self._start(following)  # any later, its first request would queue behind this actor's next
+            request.is_slow = mark == SLOW and not request.is_kept
+            self._take(request)
+            if mark == TO_ITS_END:
+                self._exhaust(choice)
+
+    def _enter(self, actor: str, request: Request | None) -> Step:
+        """Add the step that an actor is about to take to the trace."""
+        if request is None:
+            step = Step(actor, "starts")
+        elif request.is_kept:
+            reply = "slow reply" if request.is_slow else "reply"
+            step = Step(actor, f"gets the {reply} to {self._label(request)}", is_slow=request.is_slow)
+        else:
+            step = request.step = Step(actor, self._label(request), self._link(request))
+            request.repeats = repeated(request, self._taken, is_function=actor in self._functions)
             self._taken.append(request)
         self._trace.steps.append(step)
-        others = tuple(it for it in ready if it not in alike)
-        self._trace.choices.append(Choice(actor, others, running, step.label, request, alike))
-        if request:
-            facts = request.facts
-            if self._order and facts["source"] == CLIENT and facts["protocol"] in _MULTIPLEXED:
-                self._start(
-                    self._order[0]
-                )  # any later, its first request would queue behind this actor's next
+        return step
+
+    def _exhaust(self, choice: Choice) -> None:
+        """Let an actor go on for as long as it polls, since it may give up."""
+        until_s = time.monotonic() + POLLING_S
+        choice.polls.append(choice.label)
+        while not self.is_stopped and (request := self._retries(choice.actor)):
+            if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
+                choice.is_endless = True
+                return
+            choice.polls.append(self._enter(choice.actor, request).label)
             self._take(request)
 
     def _start(self, actor: str) -> None:
@@ -211,11 +285,17 @@ class Schedule:
         )
         keeps, before = may_wake and request.state == "held", self._able()
         request.is_kept, self._moved = False, actor
+        if self._joined or request.is_slow:
+            # Replies to steps that go at once pass one by one, so that each later request has one owner.
+            numbers, self._joined = [*self._joined, facts["number"]], []
+            self._rest(numbers, keep_reply=True)
+            self._settle()
+            return
         if keeps:
-            self._rest(facts["number"], keep_reply=True)
+            self._rest([facts["number"]], keep_reply=True)
             has_woken = any(it not in before and it not in self._functions for it in self._able())
             request.is_kept = has_woken and request.state == "answered" and not self._next(actor)
-        self._settle(None if (keeps and request.state != "answered") or request.is_kept else facts["number"])
+        self._settle([] if (keeps and request.state != "answered") or request.is_kept else [facts["number"]])
 
     # Waiting.
 
@@ -225,7 +305,8 @@ class Schedule:
         for _ in range(50):
             if not (held := [number for number, it in self._open.items() if it.state == "held"]):
                 break
-            self._rest(held[0])
+            self._note_job_poll(self._open[held[0]])
+            self._rest(held[:1])
         until_s = time.monotonic() + PATIENCE_S
         while {*self._stage.workers} - self._idle - {it.facts["source"] for it in self._open.values()}:
             if time.monotonic() > until_s:
@@ -235,10 +316,15 @@ class Schedule:
         self._nodes = {}
         for request in self._open.values():
             request.actor = self._name(request.facts["source"])
+            self._note_job_poll(request)
 
-    def _settle(self, number: int | None = None, wait_s: float = 0.0) -> None:
+    def _note_job_poll(self, request: Request) -> None:
+        self._job_polls.add(request.kind)
+        self._trace.idle.add((request.facts["source"], request.facts["label"]))
+
+    def _settle(self, numbers: Sequence[int] = (), wait_s: float = 0.0) -> None:
         """Release a step, and wait until each actor has its next, waits in a server, or has ended."""
-        self._rest(number, wait_s=wait_s)
+        self._rest(numbers, wait_s=wait_s)
         began_s = time.monotonic()
         while not self.is_stopped:
             if woken := next(
@@ -247,7 +333,7 @@ class Schedule:
                 self._moved = woken.actor
                 if woken.step and woken.step.waited:
                     self._trace.steps.append(Step(woken.actor, f"{woken.step.label} goes on", is_wake=True))
-                self._rest(woken.facts["number"])
+                self._rest([woken.facts["number"]])
                 began_s = time.monotonic()
             elif not (silent := self._silent()):
                 return
@@ -285,16 +371,19 @@ class Schedule:
     def _has_ended(self) -> bool:
         return len(self._started) == len(self._functions) and all(it.done() for it in self._started.values())
 
-    def _rest(self, number: int | None = None, *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
-        """Release a step, and wait until no thread runs."""
+    def _rest(self, numbers: Sequence[int] = (), *, keep_reply: bool = False, wait_s: float = 0.0) -> None:
+        """Release steps, and wait until no thread runs."""
         began_s, slept = time.monotonic(), bool(wait_s)
         while not self.is_stopped:
-            said = self._stage.advance(number, keep_reply, wait_s)
+            said = self._stage.advance([*numbers], keep_reply, wait_s)
             self._hear(said["steps"], slept=slept)
             self.is_stopped |= said["lifted"]
+            self._trace.is_lifted |= said["lifted"]
+            if self._trace.hit_at is None and not said["armed"]:
+                self._trace.hit_at = len(self._trace.choices)
             if said["quiet"]:
                 return
-            number, wait_s = None, 0.0
+            numbers, wait_s = (), 0.0
             is_awaited = self._silent() or any(it.state == "sent" for it in self._open.values())
             if time.monotonic() - began_s > (BUSY_S if is_awaited else RESTLESS_S):
                 self._doubt("a thread did not come to rest, so the owners of steps are a guess")
@@ -366,6 +455,9 @@ class Schedule:
         if not (step := request.step):
             return
         step.waited |= request.state == "waits"
+        if request in waiting and request.state in ("answered", "done") and not facts["one_way"]:
+            self._answered.append(request)
+            request.is_kept = request.is_slow and request.state == "answered"
         if facts["deadlock"] and step.outcome != "deadlock":
             both = [it for it in self._taken if it in waiting and it.facts["target"] == facts["target"]]
             self._victim = request, " while ".join(f"{it.actor} waits at {self._label(it)}" for it in both)

@@ -17,9 +17,10 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of
 from crosswind.harness.scripted.blocks import Block
+from crosswind.harness.scripted.polling import NOTHING
 from crosswind.harness.scripted.schedule import NAMES, Schedule, Stage, Trace
 from crosswind.harness.scripted.session import Session
-from crosswind.reports.exploration.order import parse_order
+from crosswind.reports.exploration.order import parse_order, split_turn
 
 
 class Together:
@@ -102,7 +103,8 @@ class InOrder(Block):
             self._order = deque(parse_order(order))
         except ValueError as error:
             raise PlanError(str(error)) from None
-        self._together, self._traps, self._named = together, traps_of(together.session), {*self._order}
+        self._together, self._traps = together, traps_of(together.session)
+        self._named = {split_turn(it)[0] for it in self._order}
         nodes = [*map(cluster.node, cluster.nodes)]
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
         self.roles, self.workers = cluster.roles, [it.name for it in nodes if not it.address]
@@ -120,8 +122,7 @@ class InOrder(Block):
         self._together.order = None
         self.release()
         self.trace.left |= bool(self._order)
-        if self.workers and self._freed_at is not None:
-            await self._note_late_work(self._freed_at)
+        await self._note_late_work()
         if not self.trace.calls:
             return "nothing in its block called app.together"
         if absent := sorted(self._named - {it.actor for it in self.trace.steps}):
@@ -130,11 +131,21 @@ class InOrder(Block):
             return "the actors made no request; connect to app.address(role)"
         return ""
 
-    async def _note_late_work(self, since: int) -> None:
-        """Enter the workers that seemed idle, and went on after `together` had returned."""
-        for it in await self._traps.log(since):
-            is_work = not (it["routine"] or it["harmless"] or it["label"].endswith((" -> empty", " -> 0")))
-            if it["source"] in self.workers and it["side"] == "reply" and is_work:
+    async def _note_late_work(self) -> None:
+        """Enter the roles that seemed idle, and went on after `together` had returned.
+
+        What a service does while it has a call is not late, since the scenario's checks may have made that call.
+        """
+        calls: dict[int, str] = {}
+        for it in [] if self._freed_at is None else await self._traps.log(self._freed_at):
+            if it["side"] == "request" and not it["one_way"]:
+                calls[it["number"]] = it["target"]
+                continue
+            calls.pop(it["number"], None)
+            name, _, outcome = it["label"].rpartition(" -> ")
+            is_poll = outcome in NOTHING and (it["source"], name) in self.trace.idle
+            is_work = not (it["routine"] or it["harmless"] or is_poll)
+            if is_work and it["source"] in self.roles and it["source"] not in calls.values():
                 role = self.roles[it["source"]]
                 self.trace.doubts[
                     f"{role} went on after `together` had returned, with requests in no order"
@@ -148,6 +159,8 @@ class InOrder(Block):
     def follow(self, stage: Stage) -> None:
         """Run one call of `together`."""
         self.trace.calls += 1
+        if self._freed_at is not None:
+            self._session.loop.do(self._note_late_work())
         self._schedule = Schedule(stage, self._order, self.trace)
         self._session.loop.do(self._traps.hold_steps(self.workers, self._servers))
         try:
@@ -155,8 +168,8 @@ class InOrder(Block):
         finally:
             self._freed_at = self._session.loop.do(self._traps.free_steps())
 
-    def advance(self, number: int | None, keep_reply: bool, wait_s: float) -> Facts:
-        return self._session.loop.do(self._traps.advance(number, keep_reply=keep_reply, wait_s=wait_s))
+    def advance(self, numbers: list[int], keep_reply: bool, wait_s: float) -> Facts:
+        return self._session.loop.do(self._traps.advance(numbers, keep_reply=keep_reply, wait_s=wait_s))
 
 
 def _check(functions: Sequence[object]) -> None:

@@ -10,6 +10,11 @@ from itertools import groupby
 RACE = "race"
 # Joins an order and the fault within it.
 WITH = "; with "
+# A turn is an actor's name, and may end in one of these marks. The reply to the step is slow, and so a later step of
+# its own; the actor goes on for as long as it polls; the step is released at once with the next.
+SLOW, TO_ITS_END, AT_ONCE = MARKS = "~", "*", "&"
+# How often an order with AT_ONCE is run to repeat a failure, since the server decides whether the steps overlap.
+REPLAYS = 300
 
 
 @dataclass(slots=True)
@@ -18,6 +23,7 @@ class Step:
 
     is_switch: whether another actor was stopped for it. waited: whether it waited in the server, as for a lock
     is_wake:   whether it only shows the end of such a wait. An order does not count it
+    is_slow:   whether it is the arrival of a slow reply. at_once: whether it was released at once with the next
     """
 
     actor: str
@@ -27,30 +33,50 @@ class Step:
     is_switch: bool = False
     waited: bool = False
     is_wake: bool = False
+    is_slow: bool = False
+    at_once: bool = False
 
     def __str__(self) -> str:
         outcome = f" -> {self.outcome}" * bool(self.outcome)
-        return f"{self.label}{outcome}{' (waits)' * self.waited}"
+        return f"{self.label}{outcome}{' (waits)' * self.waited}{' (at once with the next)' * self.at_once}"
 
 
-def spell_order(actors: Iterable[str]) -> str:
-    """Return the short form of a row of turns."""
-    return " ".join(f"{actor}:{len([*turns])}" for actor, turns in groupby(actors))
+def split_turn(turn: str) -> tuple[str, str]:
+    """Return a turn's actor and its mark."""
+    return (turn[:-1], turn[-1]) if turn.endswith(MARKS) else (turn, "")
+
+
+def spell_order(turns: Iterable[str]) -> str:
+    """Return the short form of a row of turns. In "A:2~", the mark belongs to the second step."""
+    rows: list[tuple[str, int, str]] = []
+    for actor, mark in map(split_turn, turns):
+        before = rows.pop()[1] if rows and rows[-1][::2] == (actor, "") else 0
+        rows.append((actor, before + 1, mark))
+    return " ".join(f"{actor}:{count}{mark}" for actor, count, mark in rows)
 
 
 def parse_order(text: str) -> list[str]:
     """Read what `spell_order` wrote. Raises ValueError."""
-    turns = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})", it) for it in str(text).split()]
-    if not isinstance(text, str) or not all(turns):
+    rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&]?)", it) for it in str(text).split()]
+    if not isinstance(text, str) or not all(rows):
         raise ValueError(f'{text!r:.80} is no order; expected actors and their steps, such as "A:2 B:5 A:3"')
-    return [it[1] for it in turns if it for _ in range(int(it[2]))]
+    return [turn for it in rows if it for turn in (*[it[1]] * (int(it[2]) - 1), it[1] + it[3])]
 
 
 def overlaps(steps: Sequence[Step]) -> bool:
-    """Tell whether an actor took a step between two of another's. Those that did no work do not count."""
-    working = {it.actor for it in steps if it.link and (len(it.actor) == 1 or not _is_idle(it))}
-    turns = [actor for actor, _ in groupby(it.actor for it in steps if it.actor in working)]
-    return len(turns) > len(working)
+    """Tell whether an actor took a step between two of another's, or at once with one.
+
+    A worker that found no work counts only where it asked for the job that another worker had under way.
+    """
+    work = [(at, it) for at, it in enumerate(steps) if it.link and (len(it.actor) == 1 or not _is_idle(it))]
+    last = {it.actor: at for at, it in work}
+    turns = [actor for actor, _ in groupby(it.actor for it in steps if it.actor in last and not it.is_slow)]
+    competes = any(
+        it.actor != step.actor and (it.link, it.label) == (step.link, step.label)
+        for at, step in work
+        for it in steps[at : last[step.actor]]
+    )
+    return len(turns) > len(last) or competes or any(it.at_once for it in steps)
 
 
 def is_serial(steps: Sequence[Step]) -> bool:

@@ -36,7 +36,7 @@ class Simulated:
             return
         (key, writes), number = self.programs[place].popleft(), next(self.numbers)
         self.held[number] = {
-            **dict.fromkeys(("outcome", "doubt", "deadlock", "protocol"), ""),
+            **dict.fromkeys(("outcome", "doubt", "deadlock", "protocol", "autocommits", "is_compound"), ""),
             **{
                 "number": number,
                 "content": hash((key, writes)),
@@ -48,15 +48,21 @@ class Simulated:
             **{"state": "held", "is_step": True, "one_way": self.is_one_way(key)},
         }
 
-    def advance(self, number, keep_reply, wait_s):
-        done = [] if number is None else [self.held.pop(number) | {"state": "done"}]
-        for facts in done:
-            self.taken += NAMES[facts["connection"]]
-            self.go_on(facts["connection"])
-        return {"quiet": True, "lifted": False, "steps": [*done, *self.held.values()]}
+    def advance(self, numbers, keep_reply, wait_s):
+        done = []
+        for facts in map(self.held.pop, numbers):
+            actor = NAMES[facts["connection"]]
+            self.taken += actor.lower() if keep_reply else actor
+            if keep_reply:
+                self.held[facts["number"]] = facts | {"state": "answered"}
+            else:
+                done.append(facts | {"state": "done"})
+                self.go_on(facts["connection"])
+        return {"quiet": True, "lifted": False, "armed": False, "steps": [*done, *self.held.values()]}
 
 
 def search(programs, most, budget=10**6, alike=None):
+    """Return the orders that were tried. A small letter is a request whose reply comes at the actor's next letter."""
     account, tried = Account(), []
     orders = Orders(most, account)
     while orders and len(tried) < budget:
@@ -65,7 +71,7 @@ def search(programs, most, budget=10**6, alike=None):
         Schedule(stage, deque(parse_order(order.beginning)), trace).run()
         assert order.is_followed_by(trace.choices)
         assert not trace.doubts
-        assert spell_order(gate.taken) == spell_order(it.actor for it in trace.steps)
+        assert spell_order(gate.taken.upper()) == spell_order(it.actor for it in trace.steps)
         assert sum(it.is_switch for it in trace.steps) == order.switches == switches(gate.taken)
         orders.tried(order, trace.choices)
         tried.append(gate.taken)
@@ -73,16 +79,30 @@ def search(programs, most, budget=10**6, alike=None):
 
 
 def switches(order):
+    order = order.upper()
     return sum(a != b and a in order[at + 1 :] for at, (a, b) in enumerate(itertools.pairwise(order)))
+
+
+def orders_of(left, most, order=""):
+    """Yield each order of up to `most` switches. Another actor follows a request whose reply is slow."""
+    last = order[-1:]
+    if not any(left.values()):
+        yield order
+    for actor in (it for it in left if left[it] and it.lower() != last):
+        rest = most - bool(last and actor != last.upper() and left[last.upper()])
+        if rest >= 0:
+            yield from orders_of(left | {actor: left[actor] - 1}, rest, order + actor)
+        if rest > 0 and not [it for it in "-" + order if it in (actor, actor.lower(), "-")][-1].islower():
+            yield from orders_of(left, rest, order + actor.lower())
 
 
 @pytest.mark.parametrize("seed", range(25))
 def test_every_order_within_the_bound_is_tried_once_and_the_account_adds_up(seed):
     rng = Random(seed)
-    sizes = rng.choice([(1, 1), (3, 4), (4, 2), (2, 2, 2), (1, 3, 2)])
+    sizes = rng.choice([(1, 1), (3, 4), (4, 2), (2, 1, 2), (1, 3, 1)])
     programs = [[(rng.randrange(3), rng.random() < 0.5) for _ in range(size)] for size in sizes]
-    every = {*map("".join, itertools.permutations("".join(NAMES[at] * n for at, n in enumerate(sizes))))}
-    most = rng.randrange(4)
+    most = rng.randrange(2 if len(sizes) > 2 else 3) + (sum(sizes) < 5)
+    every = {*orders_of(dict(zip(NAMES, sizes, strict=False)), most)}
 
     tried, bound, account = search(programs, most)
     assert sorted(tried) == sorted(it for it in every if switches(it) <= most)
@@ -99,7 +119,7 @@ def test_equal_functions_halve_the_orders_and_the_account_says_so():
     program = [(0, False), (0, True), (1, True)]
     every, _, _ = search([program] * 2, 2)
     tried, _, account = search([program] * 2, 2, alike=[0, 0])
-    assert sorted(tried) == sorted(it for it in every if it[0] == "A")
+    assert sorted(tried) == sorted(it for it in every if it[0] in "Aa")
     assert (account.complete, account.count(ORDERS).equivalent) == (True, 1)
 
 
@@ -116,10 +136,10 @@ def test_a_message_without_a_reply_goes_before_the_request_that_follows_it():
             self.held[0] |= {"connection": 1, "target": "mq"}
             return future
 
-        def advance(self, number, keep_reply, wait_s):
-            if number == 0:
-                return {"quiet": True, "lifted": False, "steps": [self.held.pop(0) | {"state": "done"}]}
-            return super().advance(number, keep_reply, wait_s)
+        def advance(self, numbers, keep_reply, wait_s):
+            if numbers == [0]:
+                return super().advance([], False, 0) | {"steps": [self.held.pop(0) | {"state": "done"}]}
+            return super().advance(numbers, keep_reply, wait_s)
 
     gate, trace = Publishing([[("publish", True), ("commit", True)]]), Trace()
     Schedule(Stage(gate.advance, gate.start, bool, [0], {}, (), str), deque(), trace).run()
