@@ -53,8 +53,10 @@ class Crash:
     def enter(self, disk: Disk) -> None:
         """Put a disk whose power has failed into the state."""
         if self.torn is not None:
-            states, _, _ = control.ask(disk.path, "crash_states", most=_DRAWN_FROM, seed=str(self.torn))
-            self.state = State(*Random(self.torn).choice(states))
+            seed = str(self.torn)
+            listed, _, _ = control.ask(disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False)
+            # A seed draws the same state in every release.
+            self.state = Random(self.torn).choice([State(*it) for it in listed if not State(*it).zeros])
         if self.keeps_names:
             self.state = self.state._replace(journal=sys.maxsize)
         control.ask(disk.path, "enter", state=self.state)
