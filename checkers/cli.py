@@ -181,6 +181,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a dequeue that crashed may have taken an element for good",
     )
     models.add_argument(
+        "--competing-consumers",
+        action="store_true",
+        default=None,
+        help="the members of a log's group get single records, not whole partitions",
+    )
+    models.add_argument(
         "--linearizable",
         action="store_true",
         default=None,

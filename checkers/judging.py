@@ -109,10 +109,11 @@ OPTIONS = {
     "consistency": "--consistency-model",
     "at_least_once": "--at-least-once",
     "auto_ack": "--auto-ack",
+    "competing_consumers": "--competing-consumers",
     "linearizable": "--linearizable",
     "negative_balances": "--negative-balances",
 }
-_FLAGS = frozenset({"at_least_once", "auto_ack", "linearizable", "negative_balances"})
+_FLAGS = frozenset({"at_least_once", "auto_ack", "competing_consumers", "linearizable", "negative_balances"})
 
 
 class _Options(TypedDict, total=False):
@@ -121,6 +122,7 @@ class _Options(TypedDict, total=False):
     consistency: str | Sequence[str] | None
     at_least_once: bool | None
     auto_ack: bool | None
+    competing_consumers: bool | None
     linearizable: bool | None
     negative_balances: bool | None
 
@@ -149,6 +151,7 @@ def judge(
                        or with commas, which must all hold; None: strict-serializable
     at_least_once:     whether a queue may deliver an element more than once; without auto_ack, none may be missing
     auto_ack:          whether a dequeue that crashed may have taken an element for good
+    competing_consumers: whether the members of a log's group get single records, and not whole partitions
     linearizable:      whether every read of a set must show what had been added before it began
     negative_balances: whether a bank's account may go below zero
 

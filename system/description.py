@@ -52,6 +52,7 @@ class Description:
     failed: object = ()
     uncertain: object = ()
     delivery: str | None = None
+    competing_consumers: object = False
     consistency: object = None
     maintenance: object = None
     not_promised: object = ()

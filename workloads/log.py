@@ -51,6 +51,7 @@ class Logs(Workload):
     subscribe {"group", "keys"}. checkers/classics/log.py describes the answers.
 
     catch_up_s: how long a drain may get nothing new
+    competing_consumers: whether the members of the group get single records, and not whole partitions
     """
 
     name = "log"
@@ -70,6 +71,7 @@ class Logs(Workload):
     operations = ("send", "poll")
     model = "log"
     catch_up_s = 15.0
+    competing_consumers = False
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self._has = self.optional - set(without)
@@ -80,6 +82,9 @@ class Logs(Workload):
         self._one_must_leave = False
         self._recent = {key: deque([0], maxlen=RECENT) for key in PARTITIONS}  # acknowledged offsets
         self._markers: dict[int, int] = {}  # the last value that a drain has sent to each partition
+        # Of competing consumers, the values that are known to be in the log, and those that the group has got.
+        self._stored: set[int] = set()
+        self._got: set[int] = set()
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> Operation:
         length = rng.randint(1, LONGEST) if "begin" in self._has else 1
@@ -143,7 +148,9 @@ class Logs(Workload):
             except Fail:
                 raise
             except client.uncertain as error:
+                self._note([step for step in done if step[0] == "poll"], consumer)
                 raise Unfinished(f"commit: {_said(error)}", done) from None
+        self._note(done, consumer)
         if consumer.origin.load:
             await self._move_on(client, consumer, has_records=has_records)
         if not has_records and all(step[0] == "poll" for step in done):
@@ -152,6 +159,15 @@ class Logs(Workload):
             if step[0] == "send" and step[2][0] is not None:
                 self._recent[step[1]].append(step[2][0])
         return done
+
+    def _note(self, done: list[list[Any]], consumer: _Consumer) -> None:
+        """Note the records that the group's drain must wait for, and those that it need not."""
+        for step in done if self.competing_consumers else ():
+            if step[0] == "send":
+                self._stored.add(step[2][1])
+            else:
+                values = (value for records in step[1].values() for _, value in records if type(value) is int)
+                (self._got if consumer.member else self._stored).update(values)
 
     async def _steps(self, client: Any, consumer: _Consumer, steps: list[list[Any]]) -> list[list[Any]]:
         done: list[list[Any]] = []
@@ -248,6 +264,21 @@ class Logs(Workload):
                 raise Stalled(
                     f"{who} got {got} of partition {key}, and then nothing new for {self.catch_up_s:g} s (catch_up_s)"
                 )
+        if begin[0] == "subscribe":
+            yield from self._await_redeliveries(now_s)
+
+    def _await_redeliveries(self, now_s: Callable[[], float]) -> Reads:
+        """Poll until the group has got every record, or no further one for catch_up_s; the checker judges the rest.
+
+        A record that a competing consumer took and never acknowledged comes again after a timeout, behind the markers.
+        """
+        owed = self._stored - self._got
+        heard_s = asked_s = now_s()
+        while owed and asked_s - heard_s < self.catch_up_s:
+            asked_s = now_s()
+            yield "poll", [["poll"]]
+            if came := owed & self._got:
+                owed, heard_s = owed - came, now_s()
 
 
 def _subscribe() -> Operation:

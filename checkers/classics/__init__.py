@@ -103,7 +103,7 @@ CLASSICS: dict[str, Classic] = {
             "records sent to logs with offsets, and polled from them, as in Kafka",
             log,
             _names("send poll txn"),
-            options=("at_least_once",),
+            options=("at_least_once", "competing_consumers"),
             returns=dict.fromkeys(("send", "poll", "txn"), micro_operations),
         ),
         Classic(

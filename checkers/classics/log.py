@@ -6,7 +6,8 @@ did not learn it, and ["poll"] as ["poll", {key: [[offset, value] …]}]. The va
 A poll goes on where the process' last poll of the log ended, until the process assigns itself logs anew. A
 process that subscribes may be given other logs at any time, even within a transaction, so only what one of its
 polls returned has an order. An assign of {key: offset} also says where its polls begin, and a subscribe of
-{"group": name} which group they are for (log_groups.py). An operation is a transaction: if one record of a
+{"group": name} which group they are for (log_groups.py). Where members compete for single records, not even one
+poll has an order, unless no record is ever delivered again. An operation is a transaction: if one record of a
 crashed one was polled, all of its records are in their logs.
 
   lost        an acknowledged record at or below the highest offset that was polled of its key was never
@@ -51,13 +52,15 @@ _IGNORED = ("crash", "debug-topic-partitions")
 _RECORDS = ("send", "poll", "txn")
 
 
-def log(history: History, *, at_least_once: bool = False) -> Verdict:
+def log(history: History, *, at_least_once: bool = False, competing_consumers: bool = False) -> Verdict:
     """at_least_once: whether a record may be stored twice and polls may go back, as after a retry or a
-    rebalance. Raises HistoryError for operations that are none of the above."""
+    rebalance. competing_consumers: whether the members of a group get single records, and not whole logs.
+    Raises HistoryError for operations that are none of the above."""
     logs: dict[str, _Log] = {}
     anomalies: list[Anomaly] = []
     delivery = "at-least-once" if at_least_once else history.facts.get("delivery")
-    at_least_once, groups = delivery == "at-least-once", Groups(delivery)
+    compete = competing_consumers or bool(history.facts.get("competing_consumers"))
+    at_least_once, groups = delivery == "at-least-once", Groups(delivery, compete=compete)
     seen_somewhere = {
         (str(key), identity(value))
         for call in history.calls()
@@ -153,6 +156,8 @@ class _Log:
         position: dict[str, tuple[int, Op]],
         *,
         repeats: bool,
+        in_order: bool = True,
+        gapless: bool = True,
     ) -> Iterator[Anomaly]:
         op, key = call.invoke, str(self.key)
         for at, (offset, value) in enumerate(records):
@@ -161,14 +166,14 @@ class _Log:
             self.at[offset].setdefault(name, op)
             last, before = position.get(key, (offset - 1, op))
             # A poll may start further back. Within a poll, only a record that was delivered can come again.
-            if offset <= last and not (repeats and (at == 0 or name in self.polled)):
+            if in_order and offset <= last and not (repeats and (at == 0 or name in self.polled)):
                 after = f"offset {last}" + ("" if before is op else f", which {named(before)} had returned")
                 if before.f == "assign":
                     after = f"{named(before)} had asked for offset {last + 1}"
                 yield self._anomaly(
                     "reordered", f"{named(op)} returned offset {offset} after {after}", before, op
                 )
-            elif offset > last + 1:
+            elif gapless and offset > last + 1:
                 self.gaps.append((last, offset, before, op))
             position[key] = offset, op
             if name not in self.polled:
@@ -339,9 +344,18 @@ def _read_polls(
         for poll in _polls(call):
             if process in subscribed:
                 positions.pop(process, None)
+            competes = groups.compete and process in subscribed
+            in_order = not (competes and groups.may_redeliver)
             for key, records in poll:
                 one = logs.setdefault(str(key), _Log(key))
-                yield from one.poll(call, records, positions[process], repeats=repeats)
+                yield from one.poll(
+                    call,
+                    records,
+                    positions[process],
+                    repeats=repeats,
+                    in_order=in_order,
+                    gapless=not competes,
+                )
                 if records and str(key) in from_start.get(process, ()):
                     one.replayed = max(one.replayed, records[-1][0])
     for group, call in of_members:

@@ -8,6 +8,10 @@
 A member's poll counts if its operation committed. Where that is not known, the poll may count or not. A crashed poll
 whose answer is not recorded may have taken one run of records from each log. That excuses nothing if the system
 promises "at-least-once" or "exactly-once".
+
+Members may compete for single records, as in NATS JetStream and Redis Streams. Then the group's records have no order:
+one that a member has not acknowledged comes again after later ones. And other members may have taken records from the
+middle of a crashed poll's run.
 """
 
 from __future__ import annotations
@@ -37,16 +41,20 @@ class _Group:
     got: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))
     maybe: dict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
     values: dict[str, set[Hashable]] = field(default_factory=lambda: defaultdict(set))
-    blind: list[Op] = field(default_factory=list)
+    blind: list[Call] = field(default_factory=list)
 
 
 class Groups:
-    """The groups of one history. delivery: what the system promises, if it says so"""
+    """The groups of one history. delivery: what the system promises, if it says so
 
-    def __init__(self, delivery: str | None) -> None:
+    compete: whether members compete for single records
+    """
+
+    def __init__(self, delivery: str | None, *, compete: bool = False) -> None:
+        self.compete, self.may_redeliver = compete, delivery != "at-most-once"
         self._once = delivery if delivery in ("at-most-once", "exactly-once") else None
         self._may_lose = delivery not in ("at-least-once", "exactly-once")
-        self._in_order = delivery != "at-least-once"
+        self._in_order = delivery != "at-least-once" and not compete
         self._groups: dict[str, _Group] = defaultdict(_Group)
         self._members: dict[Any, str] = {}
         self._got = self._again = self._excused = 0
@@ -65,7 +73,7 @@ class Groups:
         """Note what a member's operation polled; None if that is not known. is_certain: it has committed"""
         group = self._groups[name]
         if answers is None:
-            group.blind.append(call.invoke)
+            group.blind.append(call)
         for key, records in answers or ():
             for offset, value in records:
                 group.values[str(key)].add(identity(value))
@@ -104,11 +112,18 @@ class Groups:
             elif (following := next((it[0] for it in some if it[0] in got), None)) is not None:
                 runs += [(run, following) for run in pending]
                 pending = []
-        blind = sorted(group.blind, key=order, reverse=True) if self._may_lose else []
+        blind = sorted(group.blind, key=lambda it: order(it.invoke), reverse=True) if self._may_lose else []
+        taking_until: Op | None = (
+            None  # how long the last crashed poll may have taken turns with other members
+        )
         for run, following in sorted(runs, key=lambda it: order(_end(got[it[1]][0]))):
             passed = got[following][0]
-            if blind and precedes(blind[-1], _end(passed)):
-                blind.pop()
+            is_excused = taking_until is not None and precedes(passed.invoke, taking_until)
+            if not is_excused and blind and precedes(blind[-1].invoke, _end(passed)):
+                is_excused, crashed = True, blind.pop()
+                if self.compete:
+                    taking_until = max(_end(crashed), _end(passed), key=order)
+            if is_excused:
                 self._excused += len(run)
                 continue
             offset, _, value, by = run[0]
@@ -117,6 +132,8 @@ class Groups:
                 f"{who} went on at offset {following} in {named(passed.invoke)}, but no member ever got"
                 f" {value!r} at offset {offset}{more}; {named(by)} shows that it is in the log"
             )
+            if self.compete and self.may_redeliver:
+                message += "; if the system delivers it again only later, raise catch_up_s"
             yield _anomaly("group-skipped", message, passed.invoke, by)
 
     @property

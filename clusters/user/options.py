@@ -30,6 +30,7 @@ class Options:
     _uncertain: tuple[type[Exception] | str, ...]
     _failed: tuple[type[Exception] | str, ...]
     not_promised: tuple[str, ...] = ()
+    competing_consumers: bool = False
 
     @classmethod
     def of(cls, system: Any) -> Options:
@@ -48,6 +49,10 @@ class Options:
         delivery, consistency = said.delivery, said.consistency
         if delivery not in (None, *DELIVERIES):
             raise ClusterError(f"delivery is {delivery!r}; expected {' or '.join(map(repr, DELIVERIES))}")
+        if not isinstance(said.competing_consumers, bool):
+            raise ClusterError(
+                f"competing_consumers is {said.competing_consumers!r:.60}; expected True or False"
+            )
         if isinstance(consistency, list | tuple):
             consistency = ",".join(map(str, consistency))
         return cls(
@@ -60,6 +65,7 @@ class Options:
             _uncertain=_exceptions("uncertain", said.uncertain),
             _failed=_exceptions("failed", said.failed),
             not_promised=_not_promised(said.not_promised),
+            competing_consumers=said.competing_consumers,
         )
 
     @property

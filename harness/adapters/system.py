@@ -281,6 +281,8 @@ class Subject(System[Described]):
         workload = WORKLOADS[word](keys, without=WORKLOADS[word].optional - self.methods)
         if isinstance(workload, Watches | Logs):
             workload.catch_up_s = self.options.catch_up_s
+        if isinstance(workload, Logs):
+            workload.competing_consumers = self.options.competing_consumers
         return workload
 
     def nemesis(self, name: str) -> Nemesis:
@@ -335,6 +337,7 @@ class Subject(System[Described]):
             "failover_s": self.options.failover_s,
             "has_leaders": cluster.has_leader,
             "delivery": cluster.options.delivery,
+            "competing_consumers": cluster.options.competing_consumers,
             "consistency": cluster.options.consistency,
             "misspelled": misspelled(cluster.description),
             **(cluster.version_facts() if isinstance(cluster, Versions) else {}),

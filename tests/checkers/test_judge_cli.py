@@ -150,6 +150,7 @@ GIVEN: dict[str, list[str]] = {
     "consistency": ["--consistency-model", "serializable"],
     "at_least_once": ["--at-least-once"],
     "auto_ack": ["--auto-ack"],
+    "competing_consumers": ["--competing-consumers"],
     "linearizable": ["--linearizable"],
     "negative_balances": ["--negative-balances"],
 }

@@ -38,7 +38,7 @@ def history_of(kind, broker, *, lost=0.0, seed=1, **how):
             broker.leave(self)
 
     workload = Logs(without=Logs.optional - set(dir(kind)))
-    workload.catch_up_s = 3
+    workload.catch_up_s, workload.competing_consumers = 3, how.get("competing_consumers", False)
     end = how.pop("before_the_end", lambda: None)
     return run(workload, Client, seed=seed, before_the_end=lambda: (losing.insert(0, 0), end()), **how)
 
@@ -87,6 +87,37 @@ def test_a_correct_broker_passes_with_every_record_judged(kind, delivery, lost):
 def test_a_bug_is_found_unless_the_class_allows_it(kind, bugs, delivery, anomaly):
     kinds = found(history_of(kind, Broker(*bugs.split()), lost=0.03, delivery=delivery))
     assert anomaly in kinds if anomaly else not kinds
+
+
+class Dealer(Broker):
+    """Deals single records out to the members, and again after `again_s` unless they have committed."""
+
+    def __init__(self, again_s):
+        super().__init__()
+        self.again_s, self.due_s, self.dealt = again_s, {}, {}
+
+    def subscribe(self, who, *_):
+        self.dealt[who] = []
+
+    def poll(self, who):
+        if who not in self.dealt:
+            return super().poll(who)
+        now_s = asyncio.get_running_loop().time()
+        super().assign(who, dict.fromkeys(range(4), 0))
+        records = [it for some in iter(lambda: Broker.poll(self, who), []) for it in some]
+        self.dealt[who] = [it for it in records if self.due_s.get(it, 0) <= now_s][::2]
+        self.due_s |= dict.fromkeys(self.dealt[who], now_s + self.again_s)
+        return self.dealt[who]
+
+    def commit(self, who):
+        self.due_s |= dict.fromkeys(self.dealt[who], float("inf"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("again_s", "anomalies"), [(2.5, set()), (float("inf"), {"group-skipped"})])
+def test_the_drain_waits_for_what_competing_consumers_have_abandoned(again_s, anomalies):
+    history = history_of(InGroup, Dealer(again_s), lost=0.05, delivery=AT_LEAST, competing_consumers=True)
+    assert found(history) == anomalies
 
 
 def test_records_that_a_crashed_poll_may_have_taken_get_a_warning():

@@ -22,7 +22,7 @@ def poll(*offsets, kind="ok", sends=()):
 CRASHED = "txn", [["poll"]], "info", [["poll"]]
 
 
-def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN)):
+def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN), **options):
     """Judge a log that new members polled one after another, and that was then read from offset 0."""
     sent = {step[2] for _, asked, *_ in members for step in asked[1:]}
     calls = [(0, "send", [["send", 0, it]], "ok", [["send", 0, [it, it]]]) for it in log if it not in sent]
@@ -30,7 +30,9 @@ def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN)):
         calls += [(process, *joins, "ok", joins[1]), (process, *member)]
     calls += [(0, "assign", {"0": 0}, "ok", {"0": 0}), (0, *poll(*log))]
     ops = [(p, *op) for p, f, asked, kind, done in calls for op in (("invoke", f, asked), (kind, f, done))]
-    verdict = judge(History([Op(at, at, *op) for at, op in enumerate(ops)]), "log", delivery=delivery)
+    verdict = judge(
+        History([Op(at, at, *op) for at, op in enumerate(ops)]), "log", delivery=delivery, **options
+    )
     assert verdict.valid in ("yes", "no"), verdict
     return " ".join(verdict.evidence.get("anomalies", ()))
 
@@ -54,6 +56,30 @@ def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN)):
 def test_delivery_decides_what_a_group_may_do(members, unsaid, at_least, at_most, exactly):
     found = [kinds(*members, delivery=it) for it in (None, "at-least-once", "at-most-once", "exactly-once")]
     assert found == [unsaid, at_least, at_most, exactly]
+
+
+@pytest.mark.parametrize(
+    ("members", "unsaid", "at_least", "at_most", "exactly"),
+    [
+        ([poll(0, 2), poll(1, 3)], "", "", "", ""),
+        ([poll(1, 2, 0)], "", "", "reordered", ""),
+        ([poll(0, 2), poll(1, 2)], "", "", "redelivered", "redelivered"),
+        ([poll(0, 2), poll(3)], *["group-skipped"] * 4),
+        ([poll(0, 2), poll(1, kind="fail")], *["group-skipped"] * 4),
+        ([CRASHED, poll(1, 3)], "", "group-skipped", "", "group-skipped"),
+        ([CRASHED, poll(1), poll(3)], *["group-skipped"] * 4),
+    ],
+)
+def test_competing_members_need_no_order_but_every_record(members, unsaid, at_least, at_most, exactly):
+    deliveries = None, "at-least-once", "at-most-once", "exactly-once"
+    found = [kinds(*members, delivery=it, competing_consumers=True) for it in deliveries]
+    assert found == [unsaid, at_least, at_most, exactly]
+
+
+def test_only_members_that_compete_may_leave_gaps():
+    assert "skipped" in kinds(poll(0, 2), poll(1, 3)).split()
+    assert kinds(poll(0, 2), joins=("assign", {"0": 0}), competing_consumers=True) == "skipped"
+    assert kinds(poll(1, 0), joins=("assign", None), competing_consumers=True) == "reordered"
 
 
 def test_the_sends_of_a_crashed_transaction_tell_whether_its_poll_counts():
