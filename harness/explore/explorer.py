@@ -117,10 +117,10 @@ class Explorer:
         """Try a fault. If it fails, or misses an exchange that it should meet, try it on a fresh cluster."""
         runner = self._runner
         self._progress.doing(str(point))
-        trial = self._run(point)
-        if trial.outcome is Outcome.NOT_HIT and (point.regular or point.later) and runner.was_hit:
+        was_hit, trial = runner.was_hit, self._run(point)
+        if trial.outcome is Outcome.NOT_HIT and (point.regular or point.later) and was_hit:
             runner.close()
-            trial = self._run(point)
+            was_hit, trial = False, self._run(point)
         if trial.outcome is not Outcome.FAIL:
             return trial
         self._progress.doing(f"confirming {point}")
@@ -130,6 +130,9 @@ class Explorer:
         if again.outcome is not Outcome.FAIL and not trial.vanished:
             trial.outcome = Outcome.FLAKY
             trial.notes.append(f"did not come back {runner.fresh}: {again.outcome}")
+            trial.notes += (
+                ["earlier faults may have left damage that adds up or shows late"] if was_hit else []
+            )
             return trial
         for source, target, label in trial.vanished if again.outcome is not Outcome.FAIL else ():
             self._result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")

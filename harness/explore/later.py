@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.points import Selection, name_of
 from crosswind.harness.explore.recovery import Call, calls_in
 from crosswind.harness.explore.runner import FailsWithoutFault, Runner, later_runs
 from crosswind.reports.account import Account
@@ -29,7 +29,7 @@ class LaterExchanges:
 
     def __init__(self, runner: Runner, known: Sequence[Sequence[Message]], timers: Collection[Call]) -> None:
         self._runner = runner
-        counts = [*map(_counts, known)]
+        self._names, counts = {name_of(it) for run in known for it in run}, [*map(_counts, known)]
         # How often a run may have a call. A number that depends on timing says nothing.
         self._most: dict[Call, float] = {
             call: math.inf
@@ -80,6 +80,7 @@ class LaterExchanges:
         """Enter the faults at a run's unusual calls in the account, and return the points to try."""
         calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
+        exchanges |= {it.exchange for it in run if it.routine and name_of(it) not in self._names}
         points = selection.plan(
             [[it for it in run if it.exchange in exchanges]], self._runner.immortal(), listed
         )

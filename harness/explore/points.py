@@ -311,6 +311,9 @@ def _series(
         if count > max(later):
             repeats = len(messages) - count
             new = [it for it in messages if not it.is_repeat]
+            # If the caller only polled for longer, the later runs have the same poll.
+            if max(later) and {it.variant for it in new} <= {it.variant for it in messages if it.is_repeat}:
+                count, repeats = 0, len(messages)
             yield _Series(
                 name, new, range(1, count + 1), repeats > 0, repeats, name not in work, first_run=True
             )

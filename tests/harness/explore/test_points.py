@@ -127,6 +127,15 @@ def test_a_poll_is_tried_again_after_its_caller_has_done_other_work():
     assert [it for it in planned(*runs) if "POP" in it] == [f"worker -> db: POP -> empty{n}" for n in tried]
 
 
+def test_more_idle_polls_in_the_first_run_get_no_trial_but_another_read_does():
+    poll, write = ("worker", "POP"), ("worker", "EVAL")
+    runs = [run_of(write, poll, poll)] * 2
+    for extra, expected in (([], False), ([("worker", "POP other")], True)):
+        first = run_of(*[poll] * 4, write, *extra, *[poll] * 4)
+        points = Selection("hang", "", "", 10, "").plan(runs, (), Account(), first)
+        assert any(it.first_run for it in points) == expected
+
+
 def test_of_many_equal_reads_in_every_run_the_first_two_and_the_last_are_tried():
     assert planned(*[run_of(*[("api", "GET")] * 13)] * 2) == [
         f"api -> db: GET -> empty{n}" for n in ("", " #2", " #13")
