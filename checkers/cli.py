@@ -19,7 +19,7 @@ from operator import countOf
 from pathlib import Path
 from typing import Any, NoReturn
 
-from crosswind._bugs import EXIT_INTERNAL, FAILED_CHECKER
+from crosswind._bugs import EXIT_INTERNAL, FAILED_CHECKER, InternalError
 from crosswind.checkers.history import NEMESIS, Call, History, HistoryError
 from crosswind.checkers.linear.operations import UNKNOWN, Model
 from crosswind.checkers.memory import DEFAULT_BYTES, MEMORY, MemoryLimit
@@ -291,8 +291,12 @@ def _judge_file(path: Path, model: str | Model, options: argparse.Namespace, ask
         reason = str(error) if str(error).startswith(str(path)) else f"{path}: {error}"
         return Judged(path, time.perf_counter() - began, reason=reason)
     except Exception as error:  # the other files can still be judged
-        failed = f"the judge failed, which is a bug in it: {type(error).__name__}: {error}"
-        verdict = Verdict(name, Validity.UNKNOWN, failed)
+        if isinstance(model, str):
+            line = str(InternalError.of(error))
+            verdict = Verdict(name, Validity.UNKNOWN, line, evidence={FAILED_CHECKER: line})
+        else:  # the user's own model may be to blame
+            failed = f"the judge failed, which is a bug in it: {type(error).__name__}: {error}"
+            verdict = Verdict(name, Validity.UNKNOWN, failed)
     operations = _invocations(history) if history else 0
     return Judged(path, time.perf_counter() - began, operations, verdict, history=history)
 

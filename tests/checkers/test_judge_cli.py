@@ -115,8 +115,10 @@ def test_a_judge_that_fails_ends_no_other(
     files: dict[str, str], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(judging, "with_arguments", lambda *_: 1 // 0)
-    assert main([files["yes"], files["torn"], "--model=register", "--explain"]) == 64
-    assert "the judge failed, which is a bug in it: ZeroDivisionError" in capsys.readouterr().out
+    assert main([files["yes"], files["torn"], "--model=register", "--explain"]) == 70
+    said = capsys.readouterr()
+    assert "internal error: ZeroDivisionError" in said.out
+    assert files["torn"] in said.err
 
 
 @pytest.mark.parametrize(

@@ -199,7 +199,10 @@ def spoil(change: dict[str, Any], position: int = 0) -> list[dict[str, Any]]:
         (spoil({"target": "follower"}), "kill has no target 'follower'; it has leader, all"),
         (spoil({"target": ["leader"]}), "kill has no target"),
         (spoil({"options": None}), "options of kill are pick, lose_unsynced, not NoneType"),
-        (spoil({"options": {"pick": 0.1}}), "option lose_unsynced of kill is missing; add it: False or True"),
+        (
+            spoil({"nemesis": "slow-node", "target": "one", "options": {"pick": 0.1}}),
+            "option share of slow-node is missing; add it: a number from 0.01 to 0.3",
+        ),
         (
             spoil({"options": {"pick": 1.5, "lose_unsynced": True}}),
             "option pick is 1.5, expected a number from 0",
