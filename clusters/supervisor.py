@@ -270,6 +270,7 @@ async def main(project: str | None) -> None:
     check_limits()
     harness = os.getppid()
     serving = asyncio.create_task(serve(*await pipe.standard_streams()))
+    pipe.cancel_on_error(serving)
     loop = asyncio.get_running_loop()
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         loop.add_signal_handler(number, serving.cancel)

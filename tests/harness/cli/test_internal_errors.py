@@ -2,6 +2,7 @@
 
 import os
 import re
+import socket
 import subprocess
 import sys
 import tempfile
@@ -138,6 +139,25 @@ def test_an_error_of_the_process_among_the_hosts_reaches_the_caller(plant, monke
     with pytest.raises(InternalError) as raised:
         on_hosts.call(int)
     assert "cloudpickle" in traceback_of(str(raised.value))
+
+
+@pytest.mark.slow
+def test_a_supervisor_that_fails_in_a_callback_ends_its_connections_and_says_why(plant):
+    plant(broken("clusters.proxies.taps", "Tap.sift"), "clusters.supervisor")
+
+    def ask(app):
+        with socket.create_connection((app.address("db").host, app.address("db").port), 60) as client:
+            client.sendall(b"PING\r\n")
+            if not client.recv(10):
+                raise ConnectionError
+
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        pytest.raises(ConnectionError) as raised,
+        crosswind.start(db=crosswind.External(*server.getsockname())) as app,
+    ):
+        ask(app)
+    assert "the supervisor has failed: TypeError" in raised.value.__notes__[-1]
 
 
 @pytest.mark.slow
