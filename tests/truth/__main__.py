@@ -20,6 +20,9 @@ with shared_servers() as servers:
         [seed for each in arguments.seeds for seed in each], servers, arguments.processes
     ):
         comparisons.append(it)
-        print(f"\n{it}\n" if it.problems else f"{it.name} agrees, in {it.seconds:.1f} s", flush=True)
+        print(
+            f"\n{it}\n" if it.problems else f"{it.name} agrees, in {it.seconds:.1f} s {it.gaps or ''}",
+            flush=True,
+        )
 print(summary(comparisons))
 sys.exit(any(it.problems for it in comparisons))

@@ -1,14 +1,14 @@
 """Explores a program, and compares the outcomes that it had with those of the interpreter."""
 
 import contextlib
-import functools
 import io
 import multiprocessing
 import tempfile
+import traceback
 import warnings
 from collections import Counter
-from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass
+from concurrent.futures import ProcessPoolExecutor, as_completed
+from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
@@ -44,13 +44,13 @@ class Comparison:
 
     name: str
     program: Program
-    required: set
-    reached: set
-    impossible: set
-    gaps: list
-    alarm: str
-    trials: int
-    seconds: float
+    required: set = field(default_factory=set)
+    reached: set = field(default_factory=set)
+    impossible: set = field(default_factory=set)
+    gaps: list = field(default_factory=list)
+    alarm: str = ""
+    trials: int = 0
+    seconds: float = 0.0
     unreported: str = ""
 
     @property
@@ -81,6 +81,8 @@ def explored(program, servers, bug=None, **options):
     """Return the result of `explore`, the text of its error, and the outcomes of all its runs."""
     faults = ["race"] * bool(program.switches) + [*program.faults]
     options |= {"switches": program.switches} if program.switches else {"depth": program.depth}
+    # The first runs must see a worker go back to its polls.
+    options["watch_s"] = 0.3 if program.trigger and program.faults else 0.02
     with (
         tempfile.TemporaryDirectory() as directory,
         contextlib.chdir(directory),
@@ -91,7 +93,7 @@ def explored(program, servers, bug=None, **options):
         Path("outcomes").touch()
         system, alarm = roles(program, servers[program.server]), ""
         try:
-            result = crosswind.explore(system, scenario, faults, watch_s=0.02, budget_s=600, **options)
+            result = crosswind.explore(system, scenario, faults, budget_s=600, **options)
         except crosswind.ExplorationFailed as error:
             result, alarm = error.result, str(error)
         return result, alarm, {*Path("outcomes").read_text().splitlines()}
@@ -111,11 +113,15 @@ def compare(program, servers, name="", **options):
 def compare_seed(seed, servers, **options):
     """Compare a seed's program. For every fifth of a family, also make one of its outcomes a bug."""
     program = generate(seed)
-    comparison = compare(program, servers, f"seed {seed} ({family(seed).__name__})", **options)
+    comparison = compare(program, servers, _name(seed), **options)
     if seed // len(FAMILIES) % 5 == 4 and not program.excuse and (bugs := _bugs(comparison)):
         bug = Random(seed).choice(sorted(bugs))
         comparison.unreported = "" if explored(program, servers, bug, **options)[0].failures else bug
     return comparison
+
+
+def _name(seed):
+    return f"seed {seed} ({family(seed).__name__})"
 
 
 def _bugs(comparison):
@@ -127,7 +133,13 @@ def _bugs(comparison):
 def compare_seeds(seeds, servers, processes, **options):
     """Yield a comparison for each seed. Explorations mostly wait, so more processes than cores are of use."""
     with ProcessPoolExecutor(processes, multiprocessing.get_context("spawn")) as pool:
-        yield from pool.map(functools.partial(compare_seed, servers=servers, **options), seeds)
+        futures = {pool.submit(compare_seed, seed, servers, **options): seed for seed in seeds}
+        for future in as_completed(futures):
+            if error := future.exception():
+                said = "".join(traceback.format_exception(error))
+                yield Comparison(_name(futures[future]), generate(futures[future]), alarm=said)
+            else:
+                yield future.result()
 
 
 def summary(comparisons):

@@ -176,8 +176,14 @@ def damage(w):
 
 def later_runs(w):
     w.pick_faults(2, BREAKS)
-    bodies = {"A": w.work(1, transactions=0) + w.requests(2), "later": w.work(1, transactions=0)}
-    return w.program(bodies, period=w.rng.choice([2, 4, 5]))
+    shares_names = w.chance(0.3)
+    w.server, w.cells = w.server if shares_names else "redis", "x"
+    usual = w.work(1, transactions=0) + w.request()
+    w.cells = "x" if shares_names else "y"
+    excuse = "a later run has more exchanges of a usual name" * shares_names
+    return w.program(
+        {"A": usual, "later": w.work(1, transactions=0)}, period=w.rng.choice([2, 4, 5]), excuse=excuse
+    )
 
 
 def killed(w):
