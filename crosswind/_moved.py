@@ -120,6 +120,7 @@ MOVED = {
                 checkers.runs.progress:DEPOSING checkers.raft.recovery:DOWN""",
             "nemesis._released": """nemesis.schedule:OUTAGES nemesis.turns:BEGIN_WITH_LEADER harness.hunt.space:OPT_IN
                 harness.hunt.space:MIXERS harness.hunt.choice:FAULTS harness.adapters.system:ALSO_ALONE""",
+            "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()
     },

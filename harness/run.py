@@ -46,7 +46,6 @@ from crosswind.reports.stored.record import (
 from crosswind.reports.terminal.text import figures, findings_of, story
 
 RUNS = record.RUNS
-LOOP_LAG_FLAG_NS = 20_000_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +124,7 @@ def _once(
     def run() -> Result:
         __tracebackhide__ = True
         with internal_errors_named():
-            return _in_this_process(plan, runs, show, schedule, tuning)
+            return run_and_report(plan, runs, show, schedule, tuning)
 
     if plan.network != HOSTS or (plan.references and has_own_host()):
         return run()
@@ -140,10 +139,10 @@ def _once(
     return Result(plan, **on_hosts.call(without_plan))
 
 
-def _in_this_process(
+def run_and_report(
     plan: Plan, runs: Path, show: Callable[[Progress], None], schedule: Sequence[Step] | None, tuning: object
 ) -> Result:
-    """Carry a plan out, save the evidence, judge it and report."""
+    """Carry a plan out in this process, save the evidence, judge it and report."""
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
     run = _Run(plan, directory, show, schedule)
@@ -316,14 +315,9 @@ class _Run:
 
     def save(self, crash: BaseException | None) -> None:
         """Writes everything but the verdicts."""
-        trial, facts = self.trial, self.trial.facts
-        harm, watch = trial.harm, trial.watch
+        trial, watch = self.trial, self.trial.watch
         trial.recorder.close()
-        facts["events"] = {node: self._event_counts(node) for node in facts["nodes"]}
-        facts["errors"] = list(harm.errors) if harm is not None else []
-        facts["left_out"] = list(harm.left_out) if harm is not None else []
-        facts["loop_lag_ns"] = watch.loop_lag_ns if watch is not None else 0
-        facts["loop_lagged"] = facts["loop_lag_ns"] > LOOP_LAG_FLAG_NS
+        trial.note_end(self.directory.path / "nodes")
         self.directory.write(FILE, lambda path: write(trial.schedule, path))
         if self._clock.virtual:
             self.directory.write_history(trial.recorder.ops)
@@ -370,11 +364,6 @@ class _Run:
             with self.saving():
                 self.directory.write_columns(saved.history.ops)
         return saved
-
-    def _event_counts(self, node: str) -> list[int]:
-        """How many events each boot of the node had written when they were collected."""
-        files = sorted((self.directory.path / "nodes" / node).glob("events-*.jsonl"))
-        return [file.read_bytes().count(b"\n") for file in files]
 
     def _command(self) -> str:
         """Return the command that repeats the run. The seed alone decides neither crash points nor turns."""

@@ -8,9 +8,10 @@ import threading
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
 from crosswind.checkers.raft.watchdog import Watchdog
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.clusters.orchestrator import sites
 from crosswind.clusters.orchestrator.simulation.knobs import Knobs, Tuning, drawn
@@ -127,9 +128,9 @@ def _endless_loops_ended(cluster: SimCluster) -> Iterator[None]:
         signal.signal(signal.SIGVTALRM, before)
 
 
-def facts(cluster: SimCluster, tuned: Tuning) -> dict[str, Any]:
+def facts(cluster: SimCluster, tuned: Tuning) -> RunFacts:
     """Return what a simulated run adds to its facts."""
-    seen: dict[str, Any] = {
+    seen: RunFacts = {
         "trace_hash": f"{cluster.trace_hash:016x}",
         "tuning": {"knobs": tuned.knobs.to_json(), "workers": tuned.workers},
         "simulated_s": round(cluster.now_ns() / 1e9, 3),

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.clients.load import Load
@@ -22,17 +23,20 @@ from crosswind.harness.injection.injector import Injector
 from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.protocols import Clients, Cluster
 from crosswind.harness.watch import Watch
-from crosswind.nemesis import NEMESES
-from crosswind.nemesis.nemesis import Facts, Step
+from crosswind.nemesis import NEMESES, does_of
+from crosswind.nemesis.does import declared
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, draw, paced
 from crosswind.nemesis.targets import aimed_at
-from crosswind.nemesis.turns import BEGIN_WITH_LEADER, DRAFT_S, Turns
+from crosswind.nemesis.turns import DRAFT_S, Turns
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import is_own
 from crosswind.workloads.workload import Workload
 
 RECOVERY_DEADLINE_S = 20.0
 STOP_CHECK_S = 0.05
+LOOP_LAG_FLAG_NS = 20_000_000
 
 C = TypeVar("C", bound=Cluster)
 
@@ -46,13 +50,13 @@ class Phases(Protocol):
     async def after_step(self) -> None:
         """Do what an operator does when a fault has begun or ended."""
 
-    async def after_heal(self, began_ns: int, *, recovered: bool) -> Facts:
+    async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
         """Return how the faults have left the system. began_ns: when the healing began"""
 
-    async def catch_up(self) -> Facts:
+    async def catch_up(self) -> RunFacts:
         """Let all nodes of a recovered system catch up."""
 
-    async def end(self, *, recovered: bool) -> Facts:
+    async def end(self, *, recovered: bool) -> RunFacts:
         """Make the final reads, if the system has recovered."""
 
 
@@ -76,10 +80,10 @@ class System(Planner, Protocol[C]):
     def cluster(self, plan: Plan, scratch: Path) -> C:
         """Make the plan's cluster of real processes. scratch: an empty directory for it alone"""
 
-    def facts(self, cluster: C) -> Facts:
+    def facts(self, cluster: C) -> RunFacts:
         """Return what checkers and reports must know about the system."""
 
-    def log_facts(self, cluster: C) -> Facts:
+    def log_facts(self, cluster: C) -> RunFacts:
         """Return what the nodes' logs have shown so far."""
         return {}
 
@@ -130,10 +134,11 @@ class Trial:
         self.plan = plan
         self.clock = clock
         self._system, self._faults = system_under_test(plan), plan.faults()
+        self._aimed = plan.aimed_faults
         self.workload: Workload | None = None
         self.recorder = Recorder(clock.now_ns)
         self.schedule = plan.steps if schedule is None else tuple(schedule)
-        self.facts: dict[str, Any] = {"phases": {}, "nodes": [], "workers": [], "starts": {}, "exits": []}
+        self.facts: RunFacts = {"phases": {}, "nodes": [], "workers": [], "starts": {}, "exits": []}
         if len(plan.workloads) > 1:
             self.facts["workloads"] = {name: {} for name in plan.workloads}
         self.watch: Watch | None = None
@@ -158,7 +163,7 @@ class Trial:
             "nemeses": [word for word in self.plan.fault_words if word != "none"],
             **self._system.facts(cluster),
         }
-        if own := [word for word in self.plan.fault_words if word.partition(":")[0] not in NEMESES]:
+        if own := [word for word, (name, _) in self._aimed.items() if name not in NEMESES]:
             self.facts["own_faults"] = own
         if is_own(self.plan.workload):
             self.facts["own_workload"] = True
@@ -166,6 +171,10 @@ class Trial:
             plan, words = self.plan, self.plan.fault_words
             fail_over = [word for word in words if self._must_fail_over(word, cluster)]
             self.schedule = self._draw(cluster, words, plan.seed, plan.length_s / plan.pace, fail_over)
+        for name in dict.fromkeys([*self._faults, *(step.nemesis for step in self.schedule)]):
+            does = declared(self._faults.get(name) or NEMESES.get(name))
+            self.facts.setdefault("declared", {})[name] = vars(does) | {"harms": sorted(does.harms)}
+        self.facts["silences"] = in_force(cluster).spans
 
     def _draw(
         self, cluster: Cluster, words: Sequence[str], seed: int, length_s: float, fail_over: Sequence[str]
@@ -187,18 +196,18 @@ class Trial:
         """Only one kind begins with the leader. Otherwise a run with one fault of each would never hit all nodes."""
 
         def draft(word: str, seed: int, fail_over: bool) -> Schedule:
-            length_s = max(DRAFT_S, self._faults[word.partition(":")[0]].min_time_s)
+            length_s = max(DRAFT_S, self._faults[self._aimed[word].name].min_time_s)
             return self._draw(cluster, [word], seed, length_s, [word] * fail_over)
 
         words = [word for word in self.plan.fault_words if word != "none"]
-        deposing = (it for it in words if it.partition(":")[0] in BEGIN_WITH_LEADER)
+        deposing = (it for it in words if does_of(it).begins_with_leader)
         first = next((word for word in deposing if self._must_fail_over(word, cluster)), "")
         return Turns(words, self.plan.seed, draft, self.plan.pace, first)
 
     def _must_fail_over(self, word: str, cluster: Cluster) -> bool:
         """Return whether a nemesis is to hit the leader first. In the simulator it is not: there a seed names one
         exact run for good, and a sweep tries thousands."""
-        aim = word.partition(":")[2]
+        aim = self._aimed[word].aim
         aimed = aimed_at(cluster, aim) if aim else cluster.nodes
         return not self.clock.virtual and len({*aimed} & {*self._system.candidates(cluster)}) > 1
 
@@ -387,6 +396,17 @@ class Trial:
         finally:
             await cluster.stop()
             self._note_nodes(cluster)
+
+    def note_end(self, logs: Path) -> None:
+        """Add the facts that are known only after the run, however it ended. logs: as for `run`"""
+        self.facts["events"] = {
+            node: [file.read_bytes().count(b"\n") for file in sorted((logs / node).glob("events-*.jsonl"))]
+            for node in self.facts["nodes"]
+        }
+        self.facts["errors"] = list(self.harm.errors) if self.harm is not None else []
+        self.facts["left_out"] = list(self.harm.left_out) if self.harm is not None else []
+        self.facts["loop_lag_ns"] = self.watch.loop_lag_ns if self.watch is not None else 0
+        self.facts["loop_lagged"] = self.facts["loop_lag_ns"] > LOOP_LAG_FLAG_NS
 
     def enter(self, name: str) -> None:
         self.facts["phases"][name] = self.clock.now_ns()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from crosswind._polling import until
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator import object_store, sites
 from crosswind.clusters.orchestrator.registry import CLUSTERS
@@ -138,7 +139,7 @@ class Orchestrator(System[Clouds]):
             plan.seed, nodes=plan.nodes, data_dir=scratch, mutant=plan.mutant, store=plan.needs_store, **more
         )
 
-    def facts(self, cluster: Clouds) -> Facts:
+    def facts(self, cluster: Clouds) -> RunFacts:
         return {}
 
     def clients(self, cluster: Clouds) -> _Clients:
@@ -198,19 +199,19 @@ class _Phases:
 
     async def after_step(self) -> None: ...
 
-    async def after_heal(self, began_ns: int, *, recovered: bool) -> Facts:
+    async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
         if not recovered:
             return {}
         online = await until(lambda: self._workers_online(began_ns), WORKERS_DEADLINE_S, _POLL_S)
         return {"workers_online": online}
 
-    async def catch_up(self) -> Facts:
+    async def catch_up(self) -> RunFacts:
         for _ in range(LAST_COMMANDS):
             # Twice, so that every run shows whether what is sent again takes effect again.
             await self._load.command(RECOVERY_DEADLINE_S, ask_twice=True)
         return {}
 
-    async def end(self, *, recovered: bool) -> Facts:
+    async def end(self, *, recovered: bool) -> RunFacts:
         """Read everything once more, and leave time to see every follower apply the last commands."""
         if not recovered:
             return {}

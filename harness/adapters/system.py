@@ -11,8 +11,9 @@ from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from statistics import fmean
-from typing import Any
+from typing import Any, cast
 
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.transactions import MODELS
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.logs.settings import LogSettings
@@ -53,7 +54,7 @@ from crosswind.harness.trial import System
 from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import AT_CLIENTS, Facts, Nemesis, Step
+from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.operator.upgrade import Upgrade
 from crosswind.nemesis.schedule import lacking
@@ -329,8 +330,8 @@ class Subject(System[Described]):
             cluster.use_newest()
         return cluster
 
-    def facts(self, cluster: Described) -> Facts:
-        return {
+    def facts(self, cluster: Described) -> RunFacts:
+        facts: RunFacts = {
             "system": str(self.word),
             "roles": dict(cluster.roles),
             "equal_nodes": cluster.layout.equal,
@@ -340,13 +341,12 @@ class Subject(System[Described]):
             "competing_consumers": cluster.options.competing_consumers,
             "consistency": cluster.options.consistency,
             "misspelled": misspelled(cluster.description),
-            **(cluster.version_facts() if isinstance(cluster, Versions) else {}),
         }
+        return facts | cast(RunFacts, cluster.version_facts() if isinstance(cluster, Versions) else {})
 
-    def log_facts(self, cluster: Described) -> Facts:
-        return cluster.logs.facts() | (
-            {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
-        )
+    def log_facts(self, cluster: Described) -> RunFacts:
+        machines = {"machines": cluster.machines()} if isinstance(cluster, SshCluster) else {}
+        return cast(RunFacts, cluster.logs.facts() | machines)
 
     def clients(self, cluster: Described) -> _Clients:
         return _Clients(self, cluster)
@@ -414,14 +414,14 @@ class _Phases:
     async def after_step(self) -> None:
         await self._cluster.recover(lambda: in_force(self._cluster).silenced)
 
-    async def after_heal(self, began_ns: int, *, recovered: bool) -> Facts:
-        return await self._cluster.traffic()
+    async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
+        return cast(RunFacts, await self._cluster.traffic())
 
-    async def catch_up(self) -> Facts:
+    async def catch_up(self) -> RunFacts:
         await self._around.catch_up()
         return {"unsettled": await self._cluster.unsettled()}
 
-    async def end(self, *, recovered: bool) -> Facts:
+    async def end(self, *, recovered: bool) -> RunFacts:
         return await self._around.end() if recovered else {}
 
 

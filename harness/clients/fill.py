@@ -7,16 +7,16 @@ from collections import deque
 from collections.abc import Callable
 from random import Random
 
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.user.clients.threads import sleep
 from crosswind.harness.clients.load import PAUSE_S, Caller, Load
-from crosswind.nemesis.nemesis import Facts
 from crosswind.workloads.keyed import Keyed
 
 # The load writes to all of so many keys by itself.
 FEW_KEYS = 100
 
 
-async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], within_s: float) -> Facts:
+async def fill(load: Load, workload: Keyed, new_caller: Callable[[], Caller], within_s: float) -> RunFacts:
     """Write at full speed, and return how many keys were wanted and written in time."""
     waiting = deque(workload.keys.live)
     if (wanted := len(waiting)) <= FEW_KEYS:

@@ -11,6 +11,7 @@ from random import Random
 from typing import Any, cast
 
 from crosswind.checkers.history import Op
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import CONNECT_FASTER
 from crosswind.checkers.shared import prefix_of
 from crosswind.clusters.user.clients.client import SlowConnect
@@ -63,7 +64,7 @@ class Load:
     ) -> None:
         self.plan = plan
         self.loads: list[Load] = first.loads if first else []
-        self.facts: dict[str, Any] = first.facts if first else {}
+        self.facts: RunFacts = first.facts if first else {}
         self.besides: list[Callable[[asyncio.Event], Work]] = []
         self.recovered = False
         parts, part = len(plan.workloads), len(self.loads)

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Coroutine, Iterable
 from typing import Any
 
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.user.base import Described
 from crosswind.harness.clients.fill import fill
 from crosswind.harness.clients.load import Load
@@ -15,7 +16,6 @@ from crosswind.harness.clients.roll_call import RollCall
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.watch import Watch
-from crosswind.nemesis.nemesis import Facts
 from crosswind.workloads.keyed import Keyed
 
 
@@ -30,7 +30,7 @@ class AroundLoad:
         self._calls = {
             it: RollCall(it, cluster.nodes, served, catch_up_s, cluster.unready) for it in load.loads
         }
-        self._of_each: dict[Load, Facts] = {it: {} for it in load.loads}
+        self._of_each: dict[Load, RunFacts] = {it: {} for it in load.loads}
         self._is_shared = len(load.loads) > 1
         for it in (it for it in load.loads if it.workload.local):
             self._of_each[it]["local"] = list(it.workload.local)
@@ -68,7 +68,7 @@ class AroundLoad:
         """Give each node its time to serve each workload again."""
         await _all(call.after() for load, call in self._calls.items() if load.recovered)
 
-    async def end(self) -> Facts:
+    async def end(self) -> RunFacts:
         """Keep the quiet time, and make the final reads."""
         if quiet_s := self._plan.quiet_s:
             async with self._watch.paused():

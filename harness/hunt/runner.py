@@ -101,7 +101,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")
     outcome.misspelled = tuple(facts.get("misspelled", ()))
     outcome.stall_s = stall_s(run.history)
-    culprits = facts.get("shared_data") or [facts.get("rehearsing")]
+    culprits = facts.get("shared_data") or [facts.get("rehearsing", "")]
     outcome.culprits = tuple(it for it in culprits if it in attempt.mix.workloads)
     if "load" in facts.get("phases", ()):
         proven = [fault.word for fault in run.history.faults() if fault.took_effect]

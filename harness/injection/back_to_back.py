@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from dataclasses import replace
 
 from crosswind._polling import until
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.injection.injector import SERVES_WITHIN_S, Injector
@@ -19,7 +20,7 @@ from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import CALM_AT_END_S, FAILOVER_S, pairs
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Facts, Step
+from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Step
 from crosswind.nemesis.schedule import Schedule
 from crosswind.nemesis.states import POLL_S
 from crosswind.nemesis.turns import Turn, Turns
@@ -93,7 +94,7 @@ class BackToBack(Injector):
         return tuple(itertools.chain(*self._happened.values()))
 
     @property
-    def facts(self) -> Facts:
+    def facts(self) -> RunFacts:
         """Return also which kinds were proven, and how many operations succeeded before each fault."""
         reached = self._reached
         said = {

@@ -7,14 +7,16 @@ import itertools
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
+from crosswind.checkers.run_facts import RunFacts
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
 from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import pairs
-from crosswind.nemesis.nemesis import SERIES, Adaptive, Evidence, Facts, Nemesis, Step
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import SERIES, Adaptive, Evidence, Nemesis, Step
 from crosswind.nemesis.schedule import Schedule, in_order
 from crosswind.nemesis.states import POLL_S, reached, serving
 
@@ -57,6 +59,7 @@ class Injector:
         self._time_limit_s = time_limit_s
         self._cluster = cluster
         self._recorder = recorder
+        in_force(cluster).now_ns = recorder.now_ns
         self._tried = tried
         self._adaptive: dict[str, Adaptive] = {
             name: nemesis
@@ -93,11 +96,10 @@ class Injector:
         )
 
     @property
-    def facts(self) -> Facts:
+    def facts(self) -> RunFacts:
         """Return what adaptive nemeses have learned."""
-        return {
-            key: fact for one in self._adaptive.values() for key, fact in one.facts(self._cluster).items()
-        }
+        each = (one.facts(self._cluster) for one in self._adaptive.values())
+        return cast(RunFacts, {key: fact for facts in each for key, fact in facts.items()})
 
     def _nemesis(self, name: str) -> Nemesis:
         return self._known.get(name) or NEMESES[name]
@@ -242,6 +244,8 @@ class Injector:
         said |= {"aim": step.aim} if step.aim else {}
         if step.action == "inject":
             self._open[step.number] = step
+        else:
+            in_force(self._cluster).end_span(step.number)
         self._recorder.nemesis("invoke", step.nemesis, said)
         due = self._due()
         failed = None

@@ -23,12 +23,13 @@ from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.leaderships import failovers
-from crosswind.checkers.runs.progress import DEPOSING, can_fail_over, workload_progress
+from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
 from crosswind.checkers.runs.under_faults import SAYS_LITTLE
 from crosswind.checkers.shared import part_of, workloads_of
 from crosswind.checkers.verdict import Validity, Verdict, conclude, worst
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.nemesis import Aimed
 from crosswind.reports.spans import leaderships
 from crosswind.reports.stored.record import RecordError, Run
 from crosswind.reports.terminal.overrun import overrun
@@ -144,7 +145,7 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
 
 def _no_failover(history: History) -> str:
     """Return a warning if the run had faults that can depose a leader, but no other node ever took over."""
-    if not any(fault.nemesis in DEPOSING for fault in history.faults()) or not can_fail_over(history):
+    if not any(fault.does.deposes for fault in history.faults()) or not can_fail_over(history):
         return ""
     if failovers(history, leaderships(history)):
         return ""
@@ -246,7 +247,7 @@ def _workload(run: Run) -> type[Workload]:
 def _checkers_of_nemeses(run: Run) -> list[str]:
     names = run.meta["plan"].get("nemeses", ())
     if isinstance(names, (list, tuple)):
-        names = [str(word).partition(":")[0] for word in names if not is_own(str(word))]
+        names = [Aimed.parse(str(word)).name for word in names if not is_own(str(word))]
     if not isinstance(names, (list, tuple)) or any(str(name) not in NEMESES for name in names):
         known = ", ".join(NEMESES)
         raise RecordError(f"{run.path / 'run.json'}: plan.nemeses is {names!r}; expected some of: {known}")

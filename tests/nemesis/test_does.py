@@ -18,7 +18,6 @@ MAY_LIST = {
     "checkers/released_faults.py": "the one table, for runs of earlier releases",
     "checkers/formats/": "the names in Jepsen's histories",
     "harness/defaults.py": "the faults of a run that names none",
-    "harness/judging/judge.py": "its warning about failovers",
     "harness/cli/fault": "the subcommands of `crosswind fault`, which uses no nemesis",
     "harness/explore/": "the faults of an exploration, which are no nemeses",
     "reports/exploration/": "the same",

@@ -12,6 +12,7 @@ from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.injection.injector import Harm
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Evidence, Step
+from tests.nemesis.fake import FakeCluster
 
 TIME_LIMIT_S = 0.4
 SHORT = ((0, "inject"), (0, "heal"), (1, "inject"), (1, "heal"))
@@ -48,7 +49,7 @@ def steps(*pairs: tuple[int, str]) -> list[Step]:
 def harm(monkeypatch: pytest.MonkeyPatch, nemesis: Noted, schedule: list[Step]) -> tuple[Harm, Recorder]:
     monkeypatch.setitem(NEMESES, "noted", nemesis)
     recorder = Recorder()
-    return Harm(schedule, object(), recorder, TIME_LIMIT_S), recorder
+    return Harm(schedule, FakeCluster(), recorder, TIME_LIMIT_S), recorder
 
 
 def test_a_schedule_is_played_in_order_and_recorded_with_its_evidence(
@@ -148,7 +149,7 @@ def test_a_slow_host_leaves_the_clients_time_between_two_faults(monkeypatch: pyt
     at_s = TIME_LIMIT_S / 2
     schedule = [replace(step, at_s=at_s * step.number) for step in steps(*SHORT)]
     recorder = Recorder()
-    work = Harm(schedule, object(), recorder, TIME_LIMIT_S, done_within_s=0.0)
+    work = Harm(schedule, FakeCluster(), recorder, TIME_LIMIT_S, done_within_s=0.0)
     asyncio.run(work.run())
     first, second = History(ops=recorder.ops).faults()
     assert second.inject_ns - (first.healed_ns or 0) >= at_s * 0.9 * 1e9
@@ -162,6 +163,6 @@ def test_the_gap_after_a_slow_heal_stays_whatever_other_faults_do(other_heal_s):
     schedule = [replace(step, at_s=at_s) for step, at_s in zip(steps(*SHORT), (0, 1, 4, 5), strict=True)]
     schedule += [Step(2, 10, "other", "inject", "one"), Step(2, 11, "other", "heal", "one")]
     recorder = Recorder(clock.now_ns)
-    clock.run(Harm(schedule, object(), recorder, 20, done_within_s=1, known=known).run())
+    clock.run(Harm(schedule, FakeCluster(), recorder, 20, done_within_s=1, known=known).run())
     faults = {fault.step: fault for fault in History(ops=recorder.ops).faults()}
     assert (faults[1].inject_ns - faults[0].healed_ns) / 1e9 == pytest.approx(3 - 1)
