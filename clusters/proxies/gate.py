@@ -214,7 +214,8 @@ def _reads_too(exchange: Exchange) -> bool:
     """Tell whether SQL may write what depends on rows that it does not lock: it has a query, or several statements."""
     name = exchange.name or ""
     if name.startswith("SELECT") and ", " not in name:
-        return sql.may_deadlock([name], exchange.request)  # it calls a user's function
+        # Without its FOR UPDATE, a query locks rows only if it calls a user's function.
+        return sql.may_deadlock([name], re.sub(rb"(?i)\bFOR\b", b"", exchange.request))
     is_several = ", " in name or name.startswith(("MERGE", "CALL", "DO"))
     return is_several or _READS_ROWS.search(exchange.request) is not None
 

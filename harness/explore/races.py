@@ -22,6 +22,7 @@ from crosswind.reports.exploration.order import (
     AT_ONCE,
     RACE,
     REPLAYS,
+    TO_ITS_END,
     WITH,
     is_serial,
     overlaps,
@@ -41,12 +42,12 @@ from crosswind.reports.exploration.result import (
 
 # How often an order is run before it counts as one that does not repeat.
 ATTEMPTS = 3
-_POLLS = "an actor that seemed to poll let the others go first, so orders with more polls were not tried"
+_POLLS = "an actor that seemed to poll let the others go first, so not every number of polls was tried"
 _ASSUMED = (
-    "a request was taken to be atomic, unless it is SQL that reads and writes,"
-    " and so was an actor's code between two requests"
+    "an actor's code between two requests runs without a switch",
+    "a request is atomic, unless it is SQL that both reads and writes",
 )
-_ONE_SWITCH = "faults were tried within the orders of up to one switch"
+_ONE_SWITCH = f"a fault needs at most one switch, and no order with {TO_ITS_END} or {AT_ONCE}"
 _SAME_BEGINNING = "an order that begins alike has this fault, and the orders of its recovery were listed"
 _LIFTED = "after `crash` or `restart` the actors run freely, so no orders of that recovery were tried"
 
@@ -164,7 +165,9 @@ class RaceExplorer:
     def _try_faults(self, orders: Orders) -> None:
         """Try each fault at each exchange of each order that has passed, and then the orders of each recovery."""
         account, planned = self._result.account, []
-        for passed in (it for it in self._result.having(Outcome.OK) if AT_ONCE not in it.order):
+        for passed in (
+            it for it in self._result.having(Outcome.OK) if not {AT_ONCE, TO_ITS_END} & {*it.order}
+        ):
             listed = Account()
             points = self._faults.plan([passed.messages], self._runner.immortal(), listed)
             planned += [Trial(it, order=passed.order) for it in points]
@@ -173,7 +176,7 @@ class RaceExplorer:
                 case = f"{RACE} {passed.order}{WITH}{it.case}" if it.unit == FAULTS else it.case
                 account.leave_out(it.unit, case, it.reason, it.effect, it.size)
         self._progress.total += len(planned)
-        account.leave_out(BLIND_SPOTS, _ONE_SWITCH, _ONE_SWITCH, Effect.NONE)
+        self._result.assume(_ONE_SWITCH)
         # {(a fault, the turns until it hit): the orders that go on from there}
         recoveries: dict[tuple[Point | None, tuple[str, ...]], Orders] = {}
         for trial in planned:
@@ -202,7 +205,7 @@ class RaceExplorer:
 
     def _search(self) -> None:
         result, orders = self._result, Orders(self._switches, self._result.account)
-        result.account.leave_out(BLIND_SPOTS, _ASSUMED, _ASSUMED, Effect.NONE)
+        result.assume(*_ASSUMED)
         try:
             self._try_orders(orders, 1, brief=not self._faults.has_faults)
             if self._faults.has_faults:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import itertools
 import string
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
@@ -259,7 +259,14 @@ class Schedule:
         """Let an actor go on for as long as it polls, since it may give up."""
         until_s = time.monotonic() + POLLING_S
         choice.polls.append(choice.label)
-        while not self.is_stopped and (request := self._retries(choice.actor)):
+        # In a long loop, only some requests look like polls. The others are known since they came before.
+        turn = itertools.takewhile(lambda it: it.actor == choice.actor, reversed(self._taken))
+        loop = {
+            kind for kind, count in Counter(it.kind for it in turn).items() if count > 1
+        } - self._job_polls
+        while not self.is_stopped and (request := self._next(choice.actor)):
+            if request.kind not in loop and not self._retries(choice.actor):
+                return
             if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
                 choice.is_endless = True
                 return

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crosswind.reports.account import Effect
-from crosswind.reports.exploration.order import is_serial
+from crosswind.reports.exploration.order import AT_ONCE, REPLAYS, is_serial
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Exploration, Outcome, Trial
 
 # How many steps the terminal shows around each switch of a long order.
@@ -32,6 +32,8 @@ def headline(result: Exploration) -> str:
 def _failure(trial: Trial) -> str:
     if trial.point:
         return f"a fault within an order of {switches(trial.switches)} broke the scenario"
+    if AT_ONCE in trial.order:
+        return "a race broke the scenario: two statements overlapped within the server"
     if trial.switches or trial.guesses or not is_serial(trial.steps):
         return f"a race broke the scenario: an order of {switches(trial.switches)}"
     return "the scenario fails when its actors run one after another, but in another order"
@@ -76,7 +78,8 @@ def details(result: Exploration) -> list[str]:
 def remarks(trial: Trial) -> list[str]:
     """Return what may have caused a failure besides its order."""
     hold = f"A request was held for up to {trial.longest_hold_s * 1e3:,.0f} ms; shorter leases or timeouts expire."
-    return [hold, *(f"Doubt: {it}." for it in trial.guesses)]
+    chance = f"The server decides whether steps at once overlap, so a replay runs up to {REPLAYS} times."
+    return [hold, *([chance] if AT_ONCE in trial.order else []), *(f"Doubt: {it}." for it in trial.guesses)]
 
 
 def _steps(trial: Trial) -> list[str]:

@@ -8,6 +8,7 @@ import textwrap
 
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import race_text
+from crosswind.reports.exploration.order import AT_ONCE, REPLAYS
 from crosswind.reports.exploration.result import (
     AT_TIMERS,
     FAULTS,
@@ -90,6 +91,9 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
     if trial.order:
         body = [f"{async_}with app.in_order():  # warm up", f"    {run}"]
         faulted = [f"{async_}with app.in_order({_quoted(trial.order)}):", *(f"    {it}" for it in faulted)]
+    if AT_ONCE in trial.order:
+        loop = f"for _ in range({REPLAYS}):  # the server decides whether the statements overlap"
+        faulted = [loop, *(f"    {it}" for it in faulted)]
     if point and point.then:
         faulted = [f"with {_call(result, point.then, ', after=first')}:", *(f"    {it}" for it in faulted)]
     if point:

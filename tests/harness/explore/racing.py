@@ -20,6 +20,8 @@ class Handler(BaseHTTPRequestHandler):
         _, how, key = self.path.split("/")
         if kind == "front":
             urlopen(f"http://{upstream}{self.path}").read()
+        elif how == "later":
+            threading.Timer(1, kv.hset, [key, "field", 1]).start()
         else:
             with mutex if how == "mutex" else contextlib.nullcontext():
                 kv.set(key, int(kv.get(key) or 0) + 1)
@@ -44,6 +46,11 @@ if listen:
     ThreadingHTTPServer((listen[0], int(listen[1])), Handler).serve_forever()
 print("ready", flush=True)
 for count in itertools.count():
+    if kind == "watches":
+        if (post := kv.hgetall("post")).get(b"state") == b"ready":
+            kv.hset("post", mapping={"state": "sent", "sent": post[b"text"]})
+        time.sleep(0.02)
+        continue
     job = kv.rpop(kind) if kind == "polls" else kv.brpop(kind)[1]
     if kind == "tidies" and count == 2:  # as if a timer had fired
         kv.incr("tidied")

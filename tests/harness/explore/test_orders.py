@@ -10,7 +10,7 @@ import pytest
 from crosswind.harness.explore.orders import Orders
 from crosswind.harness.scripted.schedule import NAMES, Schedule, Stage, Trace
 from crosswind.reports.account import Account
-from crosswind.reports.exploration.order import parse_order, spell_order
+from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order
 from crosswind.reports.exploration.result import ORDERS
 
 
@@ -149,3 +149,23 @@ def test_a_message_without_a_reply_goes_before_the_request_that_follows_it():
 def test_equal_reads_without_a_pause_are_no_poll():
     program = [(0, False)] * 5 + [(0, True)]
     assert "AAAAABBBBBBA" in search([program] * 2, 1)[0]
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ("w-1 take ok, w-2 take empty, w-1 finish ok", True),
+        ("w-2 take empty, w-1 take ok, w-1 finish ok, w-2 take empty", False),
+        ("w-1 take ok, other look empty, w-1 finish ok", False),
+        ("A get ok, w-1 take empty, A set ok", False),
+    ],
+)
+def test_an_idle_worker_overlaps_only_with_one_whose_job_it_asks_for(steps, expected):
+    words = map(str.split, steps.split(", "))
+    assert overlaps([Step(actor, label, "w -> db", outcome) for actor, label, outcome in words]) is expected
+
+
+def test_a_mark_belongs_to_the_last_step_of_a_turn():
+    turns = ["A", "A~", "A", "w-1*", "B&", "A"]
+    assert spell_order(turns) == "A:2~ A:1 w-1:1* B:1& A:1"
+    assert parse_order(spell_order(turns)) == turns

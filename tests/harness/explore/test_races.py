@@ -1,6 +1,7 @@
 """Races on real servers, each with its correct twin."""
 
 import asyncio
+import contextlib
 import functools
 import itertools
 import threading
@@ -484,3 +485,133 @@ def test_a_first_order_that_fails_is_a_race_if_a_free_run_passes(servers, is_hop
     result = explored({"kv": servers["kv"], "worker": program("waits", "{kv}", ready="ready")}, scenario)
     assert len(result.failures) == (not is_hopeless)
     assert ("also when its actors run freely" if is_hopeless else "a race broke") in text.headline(result)
+
+
+@pytest.mark.parametrize("is_careful", [False, True])
+def test_a_slow_reply_fills_a_local_cache_too_late(servers, monkeypatch, is_careful):
+    def scenario(app, key):
+        cache = {}
+
+        def read():
+            value = kv(app).get(key)
+            cache.setdefault(key, value) if is_careful else cache.update({key: value})
+
+        def write():
+            kv(app).delete(key)
+            kv(app).set(key, "new")
+            cache[key] = b"new"
+
+        app.together(read, write)
+        assert cache[key] == b"new"
+
+    result = explored(servers, scenario, switches=1)
+    if is_careful:
+        assert result.complete
+    else:
+        assert result.failures[0].name == "race A:1~ B:2 A:1"
+        monkeypatch.setenv("CROSSWIND_TRIAL", result.failures[0].name)
+        assert explored(servers, scenario).failures
+
+
+@pytest.mark.parametrize("fields", [("state", "text"), long(("text", "state"))])
+def test_a_write_that_answers_zero_wakes_a_worker_that_polls(servers, fields):
+    def scenario(app, key):
+        direct = redis.Redis.from_url(f"redis://{app.address('kv', direct=True)}")
+        direct.hset("post", mapping={"state": "draft", "text": "draft"})
+        app.together(lambda: [kv(app).hset("post", it, "ready") for it in fields])
+        assert direct.hmget("post", "state", "sent") == [b"sent", b"ready"]
+
+    worker = program("watches", "{kv}", ready="ready")
+    result = explored({"kv": servers["kv"], "worker": worker}, scenario, switches=1)
+    assert not result.baseline.error
+    assert bool(result.failures) == (fields[0] == "state")
+
+
+@pytest.mark.parametrize(("tries", "flaw"), [(30, "goes on"), long(5, "last try"), long(5, "")])
+def test_a_bounded_retry_runs_to_its_end(servers, tries, flaw):
+    def scenario(app, key):
+        def locked():
+            for attempt in range(1, tries + 1):
+                if has_lock := kv(app).set(f"{key}:lock", 1, nx=True):
+                    if flaw == "last try" and attempt == tries:
+                        return 0
+                    break
+                time.sleep(0.02)
+            if has_lock or flaw == "goes on":
+                add(app, key)
+                kv(app).delete(f"{key}:lock")
+                return 1
+            return 0
+
+        assert sum(app.together(locked, locked)) == int(kv(app).get(key))
+        assert not kv(app).exists(f"{key}:lock")
+
+    result = explored(servers, scenario, switches=1, budget_s=300)
+    assert (bool(result.failures), result.complete) == (bool(flaw), not flaw)
+
+
+@pytest.mark.parametrize("is_careful", [False, long(True)])
+def test_a_switch_within_the_recovery_from_a_fault(servers, is_careful):
+    def scenario(app, key):
+        client = redis.Redis.from_url(f"redis://{app.address('kv')}", retry=Retry(NoBackoff(), 0))
+
+        def increase():
+            client.exists(key)
+            try:
+                client.incr(key)
+            except redis.ConnectionError:
+                client.incr(key) if is_careful else add(app, key)
+
+        app.together(increase, increase)
+        assert client.get(key) == b"2"
+
+    with pytest.warns(IncompleteExploration, match="only") if is_careful else contextlib.nullcontext():
+        result = explored(servers, scenario, "race,lose-request", switches=1, only="INCR", budget_s=300)
+    assert [it.name for it in result.failures] == (
+        [] if is_careful else ["race A:3 B:1; with lose-request client -> kv: INCRBY"]
+    )
+
+
+def test_late_work_of_a_service_is_a_doubt_and_its_work_for_a_check_is_none(servers):
+    back = program("back", "{kv}", "{listen.host}", "{listen.port}", port=8001)
+    with crosswind.start(kv=servers["kv"], back=back) as app:
+        url, key = f"http://{app.address('back')}", crosswind.new_key()
+        with app.in_order("A:1~") as checked:
+            assert (
+                app.together(lambda: urlopen(f"{url}/plain/{key}").status, lambda: kv(app).get(key))[0] == 204
+            )
+            urlopen(f"{url}/plain/{key}").read()
+        with app.in_order() as late:
+            app.together(lambda: urlopen(f"{url}/later/{key}:late").read())
+            app.eventually(lambda: kv(app).exists(f"{key}:late"))
+    assert not checked.trace.doubts
+    assert [it.actor for it in checked.trace.steps if it.is_slow] == ["A"]
+    assert "back went on after `together`" in " ".join(late.trace.doubts)
+
+
+@pytest.mark.parametrize("is_atomic", [False, long(True)])
+def test_statements_that_read_and_write_are_released_at_once(servers, monkeypatch, is_atomic):
+    def scenario(app, key):
+        def claim(name):
+            row = key if is_atomic else key + name
+            db(app).execute(
+                "INSERT INTO counts SELECT %s FROM pg_sleep(0.01)"
+                " WHERE NOT EXISTS (SELECT FROM counts WHERE starts_with(key, %s)) ON CONFLICT DO NOTHING",
+                [row, key],
+            )
+
+        app.together(lambda: claim("a"), lambda: claim("b"))
+        assert db(app).execute("SELECT FROM counts WHERE starts_with(key, %s)", [key]).rowcount == 1
+
+    if is_atomic:
+        with pytest.warns(IncompleteExploration, match="only a sample"):
+            assert explored(servers, scenario).validity is Validity.YES
+        return
+    result = explored(servers, scenario)
+    assert result.failures[0].order == "A:1& B:1"
+    names = {"crosswind": crosswind, "system": servers, "scenario": scenario}
+    exec(text.scripted_test(result, result.failures[0]), names)
+    with pytest.raises(AssertionError, match="2 == 1"):
+        names["test_race"]()
+    monkeypatch.setenv("CROSSWIND_TRIAL", result.failures[0].name)
+    assert explored(servers, scenario).failures
