@@ -21,6 +21,7 @@ class RunFacts(TypedDict, total=False):
     has_leaders: bool
     failover_s: float | None
     delivery: str | None
+    competing_consumers: bool
     consistency: str | None
     versions: _Json
     machines: _Json
