@@ -165,7 +165,9 @@ def cancel_on_error(serving: asyncio.Task[Any]) -> None:
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception")
-        if isinstance(error, Exception) and not isinstance(error, ConnectionError):
+        # A task that watches a process may outlive it, and then meets such an error.
+        expected = (OSError, ClusterError) if "future" in context else ConnectionError
+        if isinstance(error, Exception) and not isinstance(error, expected):
             traceback.print_exception(type(error), error, error.__traceback__)
             serving.cancel()
         else:
