@@ -13,7 +13,7 @@ from dataclasses import replace
 
 from crosswind.harness.explore.points import Selection, name_of
 from crosswind.harness.explore.recovery import Call, calls_in
-from crosswind.harness.explore.runner import FailsWithoutFault, Runner, later_runs
+from crosswind.harness.explore.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, Exploration, Message, Point, Trial
 
@@ -38,8 +38,8 @@ class LaterExchanges:
             for run in known
             for call in calls_in(run)
         }
-        # How many runs it took until a trial had more of a call.
-        self._seen_after: dict[Call, int] = {}
+        # How many runs it took until a trial had a call so often, in the run with the fault or in the next.
+        self._seen_after: dict[tuple[Call, int, bool], int] = {}
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
 
@@ -49,8 +49,9 @@ class LaterExchanges:
         struck = next((index for index, it in enumerate(runner.faulted) if it.fault), 0)
         new = calls_in([*runner.faulted[:struck], *runner.messages[len(runner.faulted) :]]) - {*self._most}
         self._unexplained = dict.fromkeys(new, point) | self._unexplained
-        more = new | self._unusual(runner.faulted) | self._unusual(runner.next_run)
-        self._seen_after = dict.fromkeys(more, runner.runs) | self._seen_after
+        for run, is_next in ((runner.faulted, False), (runner.next_run, True)):
+            for call in new | self._unusual(run):
+                self._seen_after.setdefault((call, _counts(run)[call], is_next), max(runner.runs, LATER_RUNS))
 
     def plan(self, selection: Selection, result: Exploration) -> list[Point]:
         """Return the points at the exchanges that need no fault to occur. Raises FailsWithoutFault."""
