@@ -1,8 +1,8 @@
-"""Measures what a passing trial of `crosswind.explore` costs on top of its scenario. Needs redis-server.
+"""Measures what each run of a passing trial of `crosswind.explore` costs on top of its scenario. Needs redis-server.
 
     python benchmarks/explore.py
 
-The cost is the time from the end of one trial's scenario to the start of the next. Exits with 1 above the target.
+A trial runs the scenario twice. The cost is the pause after each of these runs. Exits with 1 above the target.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Store:
 
 
 def costs_s(fault: str) -> list[float]:
-    """Explore a correct scenario, and return the cost of each trial."""
+    """Explore a correct scenario, and return the cost of each run of a trial."""
     runs: list[tuple[float, float]] = []
 
     def write(app: App, key: str) -> None:
@@ -43,9 +43,10 @@ def costs_s(fault: str) -> list[float]:
 
     with contextlib.redirect_stdout(io.StringIO()):
         result = crosswind.explore(Store, write, fault, repeats=WRITES)
-    # Three runs come before the trials, and one after them.
-    assert result.complete and len(runs) == 3 + WRITES + 1
-    return [later[0] - earlier[1] for earlier, later in itertools.pairwise(runs[3:])]
+    assert result.complete
+    # Three runs come before the trials.
+    in_trials = runs[3 : 3 + 2 * len(result.trials)]
+    return [later[0] - earlier[1] for earlier, later in itertools.pairwise(in_trials)]
 
 
 def main() -> int:
@@ -55,7 +56,7 @@ def main() -> int:
         for fault in ("lose-request", "lose-reply", "hang", "late-reply", "error-reply"):
             costs = costs_s(fault)
             medians.append(statistics.median(costs))
-            print(f"{fault:12} {len(costs)} trials: median {medians[-1]:.3f} s, most {max(costs):.3f} s")
+            print(f"{fault:12} {len(costs)} runs: median {medians[-1]:.3f} s, most {max(costs):.3f} s")
     return int(max(medians) >= TARGET_S)
 
 
