@@ -102,7 +102,9 @@ class Orders:
     def take(self) -> Order:
         return heapq.heappop(self._queue)
 
-    def leave_out(self, order: Order, reason: str) -> None:
+    def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
+        """Note that an order was not checked. No later order waits for a poll whose end these choices waited for."""
+        self._endless.update(it.poll[1:] for it in choices if it.poll and it.polls)
         self._missed = min(self._missed, order.switches)
         self._account.leave_out(self._unit, self._case(order), reason)
 

@@ -49,6 +49,8 @@ _ASSUMED = (
 )
 _ONE_SWITCH = f"a fault needs at most one switch, and no order with {TO_ITS_END} or {AT_ONCE}"
 _SAME_BEGINNING = "an order that begins alike has this fault, and the orders of its recovery were listed"
+_HELD = "it failed while the others waited for a poll to end, perhaps since a timeout had expired"
+_NOT_REPEATED = "the order did not repeat; timers or earlier runs may change the steps"
 _LIFTED = "after `crash` or `restart` the actors run freely, so no orders of that recovery were tried"
 
 
@@ -229,15 +231,10 @@ class RaceExplorer:
         while orders and orders.next_switches <= most_switches and not self._why_stop():
             order = orders.take()
             trial, trace = self._follow(order.beginning, orders.fault, order.is_followed_by, brief=brief)
-            reason = ""
-            if trial.outcome is Outcome.FAIL and _was_held_too_long(trace):
-                reason = (
-                    "it failed while the others waited for a poll to end, perhaps since a timeout had expired"
-                )
-            elif trial.outcome is not Outcome.FAIL and (
-                trace.left or not order.is_followed_by(trace.choices)
-            ):
-                reason = "the order did not repeat; timers or earlier runs may change the steps"
+            if trial.outcome is Outcome.FAIL:
+                reason = _HELD if _was_held_too_long(trace) else ""
+            else:
+                reason = "" if not trace.left and order.is_followed_by(trace.choices) else _NOT_REPEATED
             if reason:
                 trial.outcome = Outcome.NOT_HIT
             else:
@@ -245,7 +242,7 @@ class RaceExplorer:
             self._progress.total = len(self._result.trials) + 1 + len(orders)
             self._conclude(trial)
             if reason:
-                orders.leave_out(order, reason)
+                orders.leave_out(order, reason, trace.choices)
 
     def _repeat(self, order: str, point: Point | None) -> None:
         trial, trace = self._run(order, point) if point else self._follow(order, samples=REPLAYS)

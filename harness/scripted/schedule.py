@@ -202,13 +202,8 @@ class Schedule:
         while self._order and split_turn(self._order[0])[0] not in able:
             self._trace.left = True
             self._order.popleft()
-        is_overtaken = False
-        while self._answered:
-            answered = self._answered.pop()
-            others = [it for it in ready if it != answered.actor]
-            answered.may_be_slow = bool(others) and not answered.is_kept
-            if others and answered.is_kept and answered.is_slow:
-                ready, is_overtaken = others, True
+        slow = self._note_replies(ready)
+        ready = [it for it in ready if it not in slow] or ready
         running = self._running if self._running in ready else ""
         actor, mark = split_turn(
             self._order.popleft() if self._order else running or min(ready, key=self._last_turn)
@@ -220,25 +215,37 @@ class Schedule:
         if not running and (retry := self._retries(last := self._running)):
             code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
             choice.poll = last, code, self._label(retry)
-        is_switch, self._running = (bool(running) or is_overtaken) and actor != self._running, actor
+        is_switch, self._running = bool(running or slow) and actor != self._running, actor
         self._start(actor)
         choice.request = self._next(actor)
         step = self._enter(actor, choice.request)
         choice.label, step.is_switch = step.label, is_switch and not self._joined
         self._trace.choices.append(choice)
+        self._go(choice, step, able)
+
+    def _note_replies(self, ready: list[str]) -> set[str]:
+        """Note which of the latest replies another actor could overtake. Return the actors whose reply is slow."""
+        answered, self._answered = self._answered, []
+        for request in answered:
+            request.may_be_slow = not request.is_kept and any(it != request.actor for it in ready)
+        return {it.actor for it in answered if it.is_kept and it.is_slow}
+
+    def _go(self, choice: Choice, step: Step, able: list[str]) -> None:
+        """Take the chosen step in the way that its mark says."""
         following = split_turn(self._order[0])[0] if self._order else ""
+        has_partner = following in able and following != choice.actor and not self._joined
         if not (request := choice.request):
             joined, self._joined = self._joined, []
             self._settle(joined)
-        elif mark == AT_ONCE and following in {*able} - {actor} and not (self._joined or request.is_kept):
+        elif choice.mark == AT_ONCE and has_partner and not request.is_kept:
             self._start(following)
             self._joined, step.at_once = [request.facts["number"]], True
         else:
             if request.facts["source"] == CLIENT and request.facts["protocol"] in _MULTIPLEXED:
                 self._start(following)  # any later, its first request would queue behind this actor's next
-            request.is_slow = mark == SLOW and not request.is_kept
+            request.is_slow = choice.mark == SLOW and not request.is_kept
             self._take(request)
-            if mark == TO_ITS_END:
+            if choice.mark == TO_ITS_END:
                 self._exhaust(choice)
 
     def _enter(self, actor: str, request: Request | None) -> Step:
@@ -261,11 +268,9 @@ class Schedule:
         choice.polls.append(choice.label)
         # In a long loop, only some requests look like polls. The others are known since they came before.
         turn = itertools.takewhile(lambda it: it.actor == choice.actor, reversed(self._taken))
-        loop = {
-            kind for kind, count in Counter(it.kind for it in turn).items() if count > 1
-        } - self._job_polls
+        counts = Counter(it.kind for it in turn if it.kind not in self._job_polls)
         while not self.is_stopped and (request := self._next(choice.actor)):
-            if request.kind not in loop and not self._retries(choice.actor):
+            if counts[request.kind] < 2 and not self._retries(choice.actor):
                 return
             if len(choice.polls) >= MOST_POLLS or time.monotonic() > until_s:
                 choice.is_endless = True

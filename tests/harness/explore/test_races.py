@@ -550,6 +550,22 @@ def test_a_bounded_retry_runs_to_its_end(servers, tries, flaw):
     assert (bool(result.failures), result.complete) == (bool(flaw), not flaw)
 
 
+@pytest.mark.long
+def test_a_timeout_that_expires_while_another_actor_polls_is_a_gap_and_no_failure(servers):
+    def scenario(app, key):
+        url = f"redis://{app.address('kv')}"
+        client = redis.Redis.from_url(url, socket_timeout=2, retry=Retry(NoBackoff(), 0))
+
+        def locked():
+            with client.lock(f"{key}:lock", blocking_timeout=3):
+                client.incr(key)
+
+        app.together(locked, locked)
+
+    with pytest.warns(IncompleteExploration, match="perhaps since a timeout had expired"):
+        assert explored(servers, scenario, switches=1).validity is Validity.YES
+
+
 @pytest.mark.parametrize("is_careful", [False, long(True)])
 def test_a_switch_within_the_recovery_from_a_fault(servers, is_careful):
     def scenario(app, key):
