@@ -161,6 +161,7 @@ class Flow:
 
     on_end(end): called when the sender's end has been passed on, or could not be
     on_data:     gets what is read, and passes on to `take` what the receiver shall get
+    on_fin:      called when the sender's FIN is read, before the link's delay
     counted:     False for Crosswind's own measurements, whose bytes prove no fault
     """
 
@@ -175,6 +176,7 @@ class Flow:
     ) -> None:
         self.counted = counted
         self.on_data: Callable[[bytes], None] = self.take
+        self.on_fin: Callable[[], None] = lambda: None
         self.link = link
         self.hold: CutKind | None = None
         # Whether a cut prevents the connection from being opened.
@@ -306,6 +308,7 @@ class Flow:
         if data:
             self.on_data(data)
         else:
+            self.on_fin()
             self.end(End.FIN)
 
     def take(self, data: bytes) -> None:

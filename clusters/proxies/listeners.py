@@ -135,7 +135,8 @@ class Doors(Network):
 
     def still_harmed(self) -> list[str]:
         losing = self._taps.losing if self._taps else {}
-        return [*super().still_harmed(), *(f"{a}->{b} still loses replies" for a, b in losing)]
+        said = {"reset": "loses replies", "close": "closes connections"}
+        return [*super().still_harmed(), *(f"{a}->{b} still {said[fate]}" for a, b, fate in losing)]
 
     def _is_harmed(self) -> bool:
         return any(link.harms() for link in self._links.values())

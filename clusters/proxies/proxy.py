@@ -93,6 +93,8 @@ class Connection:
             counted=self.counted,
         )
         flow.on_data = partial(self._sift, side, flow)
+        if side == "request":
+            flow.on_fin = lambda: self.tap.note_fin() if self.tap else None
         return flow
 
     def _sift(self, side: Side, flow: Flow, data: bytes) -> None:

@@ -11,7 +11,7 @@ from random import Random
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.network import CUT_SEEN_WITHIN_S
 from crosswind.clusters.proxies.polls import Polls
-from crosswind.clusters.proxies.taps import LATE_S, Losing, Taps, Trap
+from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
 
 
 class Tapping:
@@ -22,8 +22,9 @@ class Tapping:
         self._traps: list[Trap] = []
         return self._taps
 
-    async def lose_replies(self, links: list[list[str]], share: float, wait: bool) -> Facts:
-        losing = [self._taps.losing.setdefault((a, b), Losing(share, self._draws)) for a, b in links]
+    async def lose_messages(self, links: list[list[str]], fate: Fate, share: float, wait: bool) -> Facts:
+        """Return the facts of CanLoseReplies if the fate is "reset", and those of CanClose if it is "close"."""
+        losing = [self._taps.losing.setdefault((a, b, fate), Losing(share, self._draws)) for a, b in links]
         for link in losing:
             link.faults += 1
         deadline_s = time.monotonic() + CUT_SEEN_WITHIN_S
@@ -31,19 +32,19 @@ class Tapping:
             if any(link.lost for link in losing):
                 break
             await asyncio.sleep(0.01)
-        return self._lost(links)
+        return self._lost(links, fate)
 
-    async def keep_replies(self, links: list[list[str]]) -> Facts:
-        facts, losing = self._lost(links), self._taps.losing
-        for link in losing.keys() & {(a, b) for a, b in links}:
+    async def keep_messages(self, links: list[list[str]], fate: Fate) -> Facts:
+        facts, losing = self._lost(links, fate), self._taps.losing
+        for link in losing.keys() & {(a, b, fate) for a, b in links}:
             losing[link].faults -= 1
             if not losing[link].faults:
                 del losing[link]
         return facts
 
-    def _lost(self, links: list[list[str]]) -> Facts:
-        losing = self._taps.losing
-        return {f"{a}->{b}": {"lost_replies": losing[a, b].lost} for a, b in links if (a, b) in losing}
+    def _lost(self, links: list[list[str]], fate: Fate) -> Facts:
+        losing, what = self._taps.losing, "lost_replies" if fate == "reset" else "closed_connections"
+        return {f"{a}->{b}": {what: losing[a, b, fate].lost} for a, b in links if (a, b, fate) in losing}
 
     async def use_parsers(self, packed: dict[str, str]) -> None:
         """Take users' parsers. packed: {server: the parser for its connections}"""

@@ -49,6 +49,8 @@ SENT = " -> sent"
 LATE_S = 15.0
 # How many requests and replies the log keeps, and how many of them one answer holds.
 KEPT, PAGE = 10_000, 1_000
+# What the faults of a run can do in place of a message: `close` hits both sides, and `lose-reply` gives a reset.
+_IN_PLACE_OF: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
 # These protocols have a passing error for replies too. A loose `at` fits both sides, and means the reply.
 _ERRORS_AT_REPLIES = ("http", "http2", "grpc")
 _IN_PARTS = "the message came in parts, and its start had passed before it had a name"
@@ -149,7 +151,7 @@ class Trap:
 
 @dataclass(slots=True)
 class Losing:
-    """A link that loses a share of its replies. It always loses the first, so that a quiet link shows the fault."""
+    """A link that loses a share of its messages. It always loses the first, so that a quiet link shows the fault."""
 
     share: float
     rng: Random
@@ -166,13 +168,14 @@ class Taps:
     """The shared state of all taps of one cluster: the faults that wait, and the log.
 
     naming: whether exchanges are parsed, which traps and the log need. kill: ends a node at once
+    losing: {(caller, server, what happens in place of a lost message): how often}
     parsers: {server: a user's parser for its connections}. listeners: are told of each request and reply
     open: the taps that name exchanges, until their connections end. asked: {caller: its last request}
     """
 
     def __init__(self, kill: Callable[[str], None], *, naming: bool) -> None:
         self.naming, self._kill = naming, kill
-        self.losing: dict[Pair, Losing] = {}
+        self.losing: dict[tuple[str, str, Fate], Losing] = {}
         self.armed: dict[int, Trap] = {}
         self.parsers: dict[str, type[Parser]] = {}
         self.listeners: list[Callable[[Pair, Piece], None]] = []
@@ -306,10 +309,11 @@ class Tap:
         """Return the bytes that pass, and what happens to the connection after them."""
         if self._is_hit:
             return b"", None
-        answers, self._asked = self._asked and side == "reply", side == "request"
-        if answers and (losing := self._taps.losing.get(self._link)) and losing.loses():
-            self._is_hit = True
-            return b"", "reset"
+        begins, self._asked = self._asked != (side == "request"), side == "request"
+        for fate in _IN_PLACE_OF[side] if begins and self._taps.losing else ():
+            if (losing := self._taps.losing.get((*self._link, fate))) and losing.loses():
+                self._is_hit = True
+                return b"", fate
         if self._watcher is None:
             return data, None
         pieces = self._watcher.sent(data) if side == "request" else self._watcher.replied(data)
@@ -339,13 +343,15 @@ class Tap:
     def _gate(self) -> Holder | None:
         return None if self._has_ended else self._taps.gate
 
+    def note_fin(self) -> None:
+        """Note the caller's FIN. If it has asked nothing since the last reply, the connection was never idle."""
+        if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
+            self._taps.amend(self.asked, "reply", then_idle=False)
+
     def end(self) -> None:
         """Note that the caller has closed the connection, or that it was reset."""
         gate, self._has_ended = self._gate, True
         self._taps.open.pop(self, None)
-        if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
-            # The caller did nothing else between the reply and the end, so the connection was never idle.
-            self._taps.amend(self.asked, "reply", then_idle=False)
         if gate:
             gate.leave(self)
             self.go_on()

@@ -87,8 +87,9 @@ def explore(
 
     system:     what `crosswind.start` takes
     scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async
-    faults:     "all", or any of lose-request, lose-reply, hang, crash, restart, late-reply and error-reply;
-                by default lose-reply and crash. With `check`, any of kill, power-off and io-error.
+    faults:     "all", or any of lose-request, lose-reply, close, close-idle, reset-idle, hang, crash, restart,
+                late-reply and error-reply; by default lose-reply and crash.
+                With `check`, any of kill, power-off and io-error.
                 "race", which "all" does not include, tries the orders of the requests of `app.together`,
                 and the other faults within those of up to one switch
     check:      a function of (app, key, finished). With it, the faults hit each disk call instead, by default all

@@ -220,7 +220,8 @@ class Runner:
                     faults.append(blocks.enter_context(self._fault(each, faults[-1] if faults else None)))
                 if idles:
                     self._await_poll(point)
-                self._run(lambda: _release(faults))
+                for _ in range(point.runs):
+                    self._run(lambda: _release(faults))
                 returned = True
                 self._traffic.read()
                 late = sum(bool(it.fault) for it in self._traffic.messages) < len(faults)

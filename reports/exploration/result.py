@@ -86,9 +86,9 @@ class Point:
         return self.fault in ("close", "crash", "restart", "error-reply") and " -> " not in self.label
 
     @property
-    def is_idle(self) -> bool:
-        """Tell whether the fault breaks an idle connection, which the caller may notice only in its next run."""
-        return self.fault.endswith("-idle")
+    def runs(self) -> int:
+        """Return how often a trial runs the scenario. A pool notices a broken idle connection only in the next run."""
+        return 2 if any(it.fault.endswith("-idle") for it in self.faults) else 1
 
     @property
     def exchange(self) -> str:

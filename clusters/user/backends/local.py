@@ -42,7 +42,7 @@ class SystemCluster(Members, Versions, HasPoints):
     """
 
     name = "local"
-    capabilities = Members.capabilities | {"reset", "lose-reply", "delay-request", "points"}
+    capabilities = Members.capabilities | {"reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(
         self,
@@ -178,10 +178,20 @@ class SystemCluster(Members, Versions, HasPoints):
         return await self._ask("reset", links=list(links))
 
     async def lose_replies(self, links: Sequence[Pair], share: float) -> Facts:
-        return await self._ask("lose_replies", links=list(links), share=share, wait=self.traps is None)
+        return await self._lose_messages(links, "reset", share)
 
     async def keep_replies(self, links: Sequence[Pair]) -> Facts:
-        return await self._ask("keep_replies", links=list(links))
+        return await self._ask("keep_messages", links=list(links), fate="reset")
+
+    async def close_connections(self, links: Sequence[Pair], share: float) -> Facts:
+        return await self._lose_messages(links, "close", share)
+
+    async def keep_connections(self, links: Sequence[Pair]) -> Facts:
+        return await self._ask("keep_messages", links=list(links), fate="close")
+
+    async def _lose_messages(self, links: Sequence[Pair], fate: str, share: float) -> Facts:
+        wait = self.traps is None
+        return await self._ask("lose_messages", links=list(links), fate=fate, share=share, wait=wait)
 
     async def delay_requests(self, links: Sequence[Pair], share: float, max_ms: float) -> Facts:
         wait = self.traps is None
