@@ -16,6 +16,7 @@ from crosswind.nemesis.leader.deposed import Deposed
 from crosswind.nemesis.leader.rotate import Rotate
 from crosswind.nemesis.leader.slow_ack import SlowAck
 from crosswind.nemesis.nemesis import Aimable, Aimed, Nemesis
+from crosswind.nemesis.network.close import Close
 from crosswind.nemesis.network.delay_request import DelayRequest
 from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.network.lose_reply import LoseReply
@@ -40,7 +41,7 @@ from crosswind.nemesis.swarm import Swarm
 _ALL: tuple[Nemesis, ...] = (
     *(Peace(), Partition(), Pause(), Kill(), Stop(), Cloud(), Latency()),
     *(LOSS, DUPLICATE, REORDER, CORRUPT, RATE),
-    *(LoseReply(), Reset(), DelayRequest()),
+    *(LoseReply(), Reset(), Close(), DelayRequest()),
     *(Workers(), GATEWAY, MINIO),
     Churn(),
     Trigger(),

@@ -26,12 +26,12 @@ SERVICES = ("gateway", "minio")
 # The site of all clients, as an end of a link.
 CLIENT = "client"
 # The capabilities whose faults also hit the links of CLIENT.
-AT_CLIENTS = frozenset({"reset", "lose-reply", "delay-request"})
+AT_CLIENTS = frozenset({"reset", "lose-reply", "close", "delay-request"})
 # What a cluster may support. A service's name means that the cluster runs it.
 CAPABILITIES = (
     *("cut", "cut-messages", "pause", "kill", "delay"),
     *("lose", "duplicate", "reorder", "corrupt", "rate"),
-    *("reset", "lose-reply", "delay-request"),
+    *("reset", "lose-reply", "close", "delay-request"),
     *("elections", "members", "hold", "trigger", "user-code", "maintenance", "versions", "throttle"),
     *("disk", "disk-log", "disk-files", "power", "points", "clock", "clock-jump"),
     *SERVICES,
@@ -222,6 +222,18 @@ class CanLoseReplies(Cluster, Protocol):
 
     async def keep_replies(self, links: Sequence[Link]) -> Facts:
         """Let all replies pass again."""
+
+
+class CanClose(Cluster, Protocol):
+    """A link is (caller, server), and the caller may be CLIENT. Facts since `close_connections`:
+    {"a->b": {"closed_connections": int}}."""
+
+    async def close_connections(self, links: Sequence[Link], share: float) -> Facts:
+        """Lose about this share of the requests and of the replies, and end their connections cleanly instead.
+        Return when a connection was closed, or after 2 s."""
+
+    async def keep_connections(self, links: Sequence[Link]) -> Facts:
+        """Close no further connection."""
 
 
 class CanDelayRequests(Cluster, Protocol):

@@ -51,6 +51,7 @@ CLAIMS = (
     Claim[nemesis.CanCut]("refuse split cut-clients", *_WITH_SHAPER),
     Claim[nemesis.CanReset]("reset", SystemCluster, ComposeCluster),
     Claim[nemesis.CanLoseReplies]("lose-reply", SystemCluster, ComposeCluster),
+    Claim[nemesis.CanClose]("close", SystemCluster),
     Claim[nemesis.CanDelayRequests]("delay-request", SystemCluster),
     Claim[nemesis.CanPause]("pause", *_ALL),
     Claim[nemesis.CanKill]("kill", *_ALL),

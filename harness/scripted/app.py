@@ -322,7 +322,7 @@ class App:
         return AtExchange(self._session, f"{kind} {ends}", aim, self._steps)
 
     def _hits_one_exchange(self, kind: Any, target: Names, options: Facts, *, is_aimed: bool) -> bool:
-        if kind == "lose-reply" and not is_aimed:  # it is a fault of runs, too
+        if kind in ("lose-reply", "close") and not is_aimed:  # these are faults of runs, too
             return bool(target and not options and getattr(self._session.cluster, "traps", None))
         return is_aimed or kind in tuple(AT_EXCHANGE)
 

@@ -86,7 +86,7 @@ class Steps:
                 raise PlanError(
                     f'the test reaches these nodes directly, so {name} cannot hit "client"; name two nodes'
                 )
-            if not options.pop("one_way", name in ("lose-reply", "delay-request")):
+            if not options.pop("one_way", name in ("lose-reply", "close", "delay-request")):
                 links = tuple(dict.fromkeys(links + self.links(target, source)))
             return [replace(self._step(nemesis, options, aimed=True), links=links)]
         if source == "":

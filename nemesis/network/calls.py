@@ -1,4 +1,4 @@
-"""The links on which clients and nodes call servers: what lose-reply, reset and delay-request have in common."""
+"""The links on which clients and nodes call servers: what the faults of single connections have in common."""
 
 from __future__ import annotations
 

@@ -47,6 +47,7 @@ class FakeCluster:
         self.capabilities = frozenset(CAPABILITIES)
         self.losing: set[Link] = set()
         self.delaying: set[Link] = set()
+        self.closing: set[Link] = set()
         self.leads: str | None = self.nodes[0]
         self.calls: list[tuple[Any, ...]] = []
         self.pids = {name: 100 + place for place, name in enumerate((*nodes, *workers, *SERVICES))}
@@ -146,6 +147,14 @@ class FakeCluster:
     async def keep_replies(self, links):
         self.losing.difference_update(links)
         return {f"{a}->{b}": {"lost_replies": 1} for a, b in links}
+
+    async def close_connections(self, links, share):
+        self.closing.update(links)
+        return {f"{a}->{b}": {"closed_connections": 1} for a, b in links}
+
+    async def keep_connections(self, links):
+        self.closing.difference_update(links)
+        return {f"{a}->{b}": {"closed_connections": 1} for a, b in links}
 
     async def pause(self, nodes: Sequence[str]) -> Facts:
         self.calls.append(("pause", tuple(nodes)))

@@ -71,6 +71,7 @@ DEPOSED = Scene("register", "deposed", "old", KILLED | {"while_ms": 1000})
 BARE_MAJORITY = Scene("set", "bare-majority", "with-old-leader")
 ROTATE = Scene("set", "rotate", "all")
 LOSE_REPLY = Scene("set", "lose-reply", "callers", {"share": 0.3}, nodes=1)
+CLOSE = Scene("set", "close", "callers", {"share": 0.2}, nodes=1)
 # On hosts, closing a connection can make TCP send a delayed write again at once. So many must be delayed, and for long.
 DELAY_REQUEST = Scene("register", "delay-request", "callers", {"share": 0.5, "max_ms": 500}, nodes=1)
 RESET = Scene("set", "reset", "callers", {"every_ms": 10}, nodes=1)
@@ -103,6 +104,7 @@ BROKEN = [
     (UPGRADE, operated.TwoVersions, operated.MisreadsOldMessages, LOST | UNEXPECTED),
     (SLOW_NODE, stores.Setsid, operated.SlowMeansFailed, UNEXPECTED),
     (LOSE_REPLY, stores.Retries, stores.RetriesUnderNewKey, {"duplicate-element"}),
+    (CLOSE, stores.Setsid, stores.EndOfStreamMeansFailed, UNEXPECTED),
     (DELAY_REQUEST, stores.WritesAside, stores.TrustsHeadStart, STALE),
     (RESET, stores.Setsid, stores.ResetMeansFailed, UNEXPECTED),
     (CHURN, stores.Led, stores.LedGoesOnAlone, STALE),

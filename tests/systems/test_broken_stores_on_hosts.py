@@ -45,7 +45,8 @@ ONLY_ON_HOSTS = [
     *((scene, on_hosts.Datagrams, on_hosts.TrustsDelivery, LOST) for scene in SPLITS),
     *((*row[:3], STALE) for row in AROUND),
 ]
-ROWS = BROKEN + ONLY_ON_HOSTS
+# Only proxies can close a connection.
+ROWS = [row for row in BROKEN if row[0].nemesis != "close"] + ONLY_ON_HOSTS
 # Faults and targets that only combine what other rows show on hosts.
 COMBINED = {"churn", "slow-ack", "deposed", "bare-majority", "rotate", "crash-point", "halves", "bridge"}
 COMBINED |= {"upgrade", "slow-node"}

@@ -29,6 +29,10 @@ def ask(node, request, timeout_s=5):
         return connection.ask(request)
 
 
+class Closed(ConnectionError):
+    """The stream has ended cleanly."""
+
+
 class Connection:
     def __init__(self, address, timeout_s):
         self.socket = socket.create_connection(pair(address), timeout_s)
@@ -38,7 +42,7 @@ class Connection:
         self.socket.sendall(json.dumps(request).encode() + b"\n")
         if answer := self.answers.readline():
             return json.loads(answer)
-        raise ConnectionError("the node closed the connection")
+        raise Closed("the node closed the connection")
 
     def close(self):
         self.answers.close()
@@ -249,6 +253,12 @@ class SetsidTimeoutMeansFailed(Setsid):
 class ResetMeansFailed(Setsid):
     bug = "answers-late"  # so that resets fall between a write and its reply, however quick the machine is
     failed = (ConnectionError,)
+
+
+class EndOfStreamMeansFailed(Setsid):
+    """Its client assumes that a node closes only idle connections. A reset leaves the outcome open, as it should."""
+
+    failed = (Closed,)
 
 
 class Retries(Setsid):

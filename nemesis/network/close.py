@@ -1,0 +1,38 @@
+"""Ends connections cleanly in place of some requests and replies, as a killed server or a load balancer does.
+
+Some drivers take the end of the stream to mean that the connection was idle, and send their request again.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Any
+
+from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.does import Does
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import CanClose, Evidence, Link, Range, Step
+from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
+
+# Half that of lose-reply, since each exchange has two messages.
+SHARE = (0.05, 0.2)
+_PROOF = ("closed_connections", "no request crossed the links; callers must dial node.address")
+
+
+class Close(BaseNemesis):
+    name = "close"
+    does = Does({"connections"})
+    needs = frozenset({"close"})
+    aimable = True
+    weights = WEIGHTS
+    options = {"share": Range(0.001, 1)}
+
+    def draw_options(self, rng: Random) -> dict[str, Any]:
+        return {"share": round(rng.uniform(*SHARE), 2)}
+
+    async def inject(self, cluster: CanClose, step: Step) -> Evidence:
+        links = in_force(cluster).injected[step.number] = calls(cluster, step)
+        return counted(await cluster.close_connections(links, step.options["share"]), links, *_PROOF)
+
+    async def undo(self, cluster: CanClose, step: Step, links: tuple[Link, ...]) -> Evidence:
+        return counted(await cluster.keep_connections(links), links, *_PROOF)
