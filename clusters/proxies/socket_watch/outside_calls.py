@@ -79,7 +79,8 @@ class Strangers:
         for each in every:
             if each.inode not in held or not each.remote[1] or each.remote in self._known:
                 continue
-            if _listener(listeners, each.local, each.local) is not None:  # the node has accepted it
+            # The node has accepted it. While a server is being killed, its listener may be gone already.
+            if each.local in self._known or _listener(listeners, each.local, each.local) is not None:
                 continue
             # A node's pipe to itself, as Java makes, has no listener any more.
             server = _listener(listeners, each.remote, each.local) or next(

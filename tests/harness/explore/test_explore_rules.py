@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import re
+import socket
 import threading
 
 import pytest
@@ -151,3 +152,19 @@ def test_a_compiled_pattern_selects_with_its_flags():
     selection = Selection("hang", re.compile("get|set", re.IGNORECASE), re.compile("SET"), 9, "")
     points = selection.plan([replies("GET -> ok", "SET -> ok", "DEL -> ok")], (), Account())
     assert [it.label for it in points] == ["GET -> ok"]
+
+
+@pytest.mark.slow
+def test_a_caller_of_a_server_that_no_longer_listens_is_no_stranger():
+    """PostgreSQL's backends are such servers for a moment, when their parent is killed."""
+    source = (
+        "import socket, sys, time\n"
+        "with socket.create_server((sys.argv[1], 7000)) as server:\n"
+        "    while not (caller := server.accept()[0]).recv(1): pass\n"
+        "caller.sendall(b'x'); time.sleep(99)"
+    )
+    with crosswind.start(db=crosswind.Program(["{python}", "-c", source, "{listen.host}"], port=7000)) as app:
+        address = app.address("db", direct=True)
+        with socket.create_connection((address.host, address.port)) as db:
+            db.sendall(b"x")
+            assert db.recv(1) and not app.strangers()
