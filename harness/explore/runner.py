@@ -84,7 +84,7 @@ class Runner:
     def _start_cluster(self) -> None:
         self.close()
         self._app = self._stack.enter_context(self._new_app())
-        self._running, self.was_hit = True, False
+        self._running = True
         self._hide = Secrets(self._app.system).hide
         self._traffic = Traffic(self._app, self._hide, self._labels)
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
@@ -93,7 +93,7 @@ class Runner:
         if self._running:
             with contextlib.suppress(ClusterError):  # the end of the cluster reports that
                 self._look_for_strangers(closely=False)
-        self._running = False
+        self._running = self.was_hit = False
         self._stack.close()
 
     def _look_for_strangers(self, *, closely: bool) -> None:
