@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Collection, Sequence
+from dataclasses import fields
 from pathlib import Path
-from typing import Any, Literal, cast
+from typing import Any, Literal
 
 from crosswind.checkers.shared import AND
 from crosswind.checkers.verdict import Validity
@@ -19,6 +20,8 @@ from crosswind.reports.terminal.text import failure
 from crosswind.reports.words import visible
 from crosswind.system.loading import Reference, load, word_of
 from crosswind.system.spelling import UNKNOWN, warn
+
+_FIELDS = {field.name for field in fields(Plan)}
 
 
 @checks_keywords
@@ -85,39 +88,25 @@ def run(
     value_bytes:  write texts of up to this size to registers, if `Client.max_value_bytes` allows; 0: integers
     quiet_s:      how long nothing asks the nodes before the final reads
     """
+    # The keywords that are fields of a plan go there as they are, but for those that are converted below.
+    options = {name: value for name, value in locals().items() if name in _FIELDS}
     __tracebackhide__ = True
     try:
         word = word_of(system)
         if ssh is None and network is None and subject(word).has_networks:
             ssh = machines_of_session()
-        plan = Plan(
-            _workload(workload),
-            _words(nemesis),
-            seed_of_test() if seed is None else seed,
-            system=word,
-            checks=_words(checks),
-            nodes=cast(int, nodes),  # the plan fills in these three
-            time_limit_s=cast(float, time_limit_s),
-            rate=cast(float, rate),
-            concurrency=concurrency,
-            consistency=cast("str | None", consistency),  # the plan joins several names
-            schedule=None if schedule is None else str(schedule),
-            network=of_session() if network is None is ssh and subject(word).has_networks else network,
-            ssh=ssh if ssh is None or isinstance(ssh, str) else ",".join(ssh),
-            fail_fast=fail_fast,
-            back_to_back=back_to_back,
-            stretch=stretch,
-            may_skip=may_skip,
-            client_processes=client_processes,
-            cluster=cluster,
-            mutant=mutant,
-            attach=attach,
-            tried=tuple(tried),
-            keys=keys,
-            first_key=first_key,
-            value_bytes=value_bytes,
-            quiet_s=quiet_s,
-        )
+            options["network"] = of_session() if ssh is None else None
+        options |= {
+            "workload": _workload(workload),
+            "nemeses": _words(nemesis),
+            "seed": seed_of_test() if seed is None else seed,
+            "system": word,
+            "checks": _words(checks),
+            "schedule": None if schedule is None else str(schedule),
+            "ssh": ssh if ssh is None or isinstance(ssh, str) else ",".join(ssh),
+            "tried": tuple(tried),
+        }
+        plan = Plan(**options)
     except PlanError as error:
         raise error.with_traceback(None) from None
     if plan.network == HOSTS and any(map(_is_the_tests, plan.references)):

@@ -21,6 +21,8 @@ DEFAULT_NEMESES = ("partition", "pause", "kill", "latency")
 MARK = "nemesis"
 SEED_VARIABLE = "CROSSWIND_SEED"
 
+# {a field of a plan: its option}, where they differ by more than hyphens
+OPTION_NAMES = {"time_limit_s": "time-limit", "checks": "check", "quiet_s": "quiet-time"}
 # The flags that differ from --NAME, since another plugin or the project itself has taken --NAME.
 FLAGS: dict[str, str] = {}
 # What the plugin tells tests that start runs themselves: the options "seed", "network" and "ssh", and the "test".

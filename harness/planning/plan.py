@@ -22,6 +22,7 @@ from crosswind.harness.defaults import (
     CONCURRENCY,
     MAX_RATE,
     NODES,
+    OPTION_NAMES,
     RATE,
     SESSION,
     TIME_LIMIT_S,
@@ -50,8 +51,6 @@ SIMULATOR = "simulator"
 LAST_S = 0.5
 # A run's id names so many faults.
 MOST_NAMED = 6
-# {a field: its option}, where they differ
-_OPTIONS = {"time_limit_s": "time-limit", "checks": "check", "quiet_s": "quiet-time"}
 # These fields take None for "not given", and then hold the usual value, which a run may adapt to its system.
 _USUAL: dict[str, Any] = {"time_limit_s": TIME_LIMIT_S, "rate": RATE, "nodes": NODES}
 _NOT_GIVEN: Any = None
@@ -59,35 +58,12 @@ _NOT_GIVEN: Any = None
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One run's options.
+    """One run's options. `crosswind.run` explains them; a plan differs in these:
 
-    workload:     one of ours by its name, or a user's own by a word (system/loading.py); "register+set":
-                  several of ours, which share the cluster, its faults, the rate and the clients
+    workload:     one of ours by its name, or a user's own by a word (system/loading.py), as is `system`
     nemeses:      likewise, all at work in the one run; "kill:api" is aimed at a role or a node
     checks:       words of users' own checks
-    time_limit_s: how long load and faults last
-    rate:         operations a second, of all processes together; "auto": as many as cost little (auto_rate.py)
-    concurrency:  processes at a time
-    nodes:        how many; of the orchestrator's control plane 1, 3 or 5
-    attach:       use the Docker cluster that is already up
-    mutant:       a planted bug's name (crosswind.system.orchestrator.mutants), or None for the correct system
-    system:       the system under test: a name, or the path of a Python file (system/loading.py)
-    consistency:  what transactions must satisfy (checkers.transactions.MODELS); of several, with commas or in a
-                  list, all; None: strict-serializable
-    schedule:     a file with the faults and their times, or a run directory; None: they are drawn. It decides
-                  the nemeses
-    network:      "hosts", "proxies" or "auto"; None: as the system says. The plan keeps the one that is used
-    ssh:          the machines for the nodes, such as "n1,n2,n3"; then the network is "ssh"
-    fail_fast:    end the run at the first violation that is found while it goes on
-    client_processes: run the system's Client in so many other processes; 0: in this one
-    back_to_back: one fault at a time, each as soon as the system serves again (back_to_back.py)
-    may_skip:     with that, kinds of fault that were not reached or not proven only cause a warning
-    stretch:      drawn faults, and the gaps between them, last so many times as long as usual
-    tried:        crash points that earlier runs have seen and tried
-    keys:         how many keys a workload uses at a time; None: as many as usual
-    first_key:    the number in the name of the first key; None: drawn from the seed
-    value_bytes:  the size of the largest values of registers; 0: they are integers
-    quiet_s:      how long nothing asks the nodes before the final reads
+    network:      the one that is used: "hosts", "proxies" or "ssh"
     not_given:    those of time_limit_s, rate and nodes that were None. Copies and stored plans remember that here
     """
 
@@ -499,7 +475,7 @@ def _own_fault(word: str) -> tuple[OwnFault, str]:
 
 
 def _option(field: str) -> str:
-    return _OPTIONS.get(field, field.replace("_", "-"))
+    return OPTION_NAMES.get(field, field.replace("_", "-"))
 
 
 def _joined(words: Sequence[str]) -> str:

@@ -20,6 +20,7 @@ from crosswind.harness.defaults import (
     FLAGS,
     MAX_RATE,
     NODES,
+    OPTION_NAMES,
     RATE,
     TIME_LIMIT_S,
     variable,
@@ -122,7 +123,7 @@ def _mutant(text: str) -> str:
     return mutant.name if mutant is not None else text
 
 
-_FIELDS = {"time-limit": "time_limit_s", "quiet-time": "quiet_s"}
+_FIELDS = {option: field for field, option in OPTION_NAMES.items()}
 _INT = _number(int, "a whole number")
 _RATE = _number(
     lambda text: {"max": MAX_RATE, AUTO_RATE: AUTO_RATE}.get(text) or float(text), "a number, or max or auto"
