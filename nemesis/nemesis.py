@@ -176,9 +176,10 @@ class CanKill(Cluster, Protocol):
 
 
 class CanLosePower(CanKill, Protocol):
-    async def cut_power(self, nodes: Sequence[str], torn: int | None) -> Facts:
+    async def cut_power(self, nodes: Sequence[str], torn: int | Literal["zeros"] | None) -> Facts:
         """End all processes of these nodes at the same instant, and take back what they have not synced.
-        torn: a seed that draws which part of that had reached the disk nevertheless.
+        torn: a seed that draws which part of that had reached the disk nevertheless;
+        "zeros": the names and lengths of files had, but not their new bytes.
         Facts: {node: {"pid": int, "gone": bool, "lost_bytes": int, "lost_files": int, "lost_entries": int}}:
         files with lost bytes, and directory entries that were made, changed or removed."""
 

@@ -85,12 +85,15 @@ class Content:
             self.undo = {page: old for page, old in self.undo.items() if page * PAGE_BYTES < self.solid_bytes}
             self._cut = None
 
-    def lose_power(self, draw: Random | None) -> int:
+    def lose_power(self, draw: Random | None, *, keeps_length: bool = False) -> int:
         """Take back what was not synced, and return how many bytes of now are gone.
 
         draw: decides how much of it had reached the disk nevertheless, sector by sector; None: nothing
+        keeps_length: the length of a file that has grown had reached the disk, so its lost bytes read as zeros
         """
         lost_bytes = 0
+        if keeps_length:
+            self.safe_bytes = max(self.safe_bytes, self.size_bytes)
         if draw is not None and self.size_bytes > self.solid_bytes:
             reached = draw.randint(self.solid_bytes, self.size_bytes)
             if reached < self.size_bytes:

@@ -28,7 +28,7 @@ from crosswind.clusters.disks.flipped import Flipped
 from crosswind.clusters.disks.fuse.mounting import Way, find_way, remove_dead
 from crosswind.clusters.disks.fuse.server import Server
 from crosswind.clusters.disks.states import NOTHING, Choice, Crashed, State
-from crosswind.clusters.disks.tree import Tree
+from crosswind.clusters.disks.tree import Torn, Tree
 from crosswind.clusters.errors import ClusterError
 
 # Directories of the kernel. With a disk over them, nothing on this machine would work.
@@ -93,9 +93,8 @@ class Daemon:
         """Turn the power off: from now on nothing reaches the disk, and every request fails."""
         self._server.turn_off()
 
-    def on(self, torn: int | None = None) -> dict[str, int]:
-        """Turn the power on again; return what was lost (tree.Lost). torn: a seed that draws how much of the
-        unsynced data had reached the disk nevertheless."""
+    def on(self, torn: Torn = None) -> dict[str, int]:
+        """Turn the power on again; return what was lost (tree.Lost)."""
         self._detach()
         if self._server.tree.unsynced:
             self._crashed, self._entered = Crashed(self._server.tree), NOTHING

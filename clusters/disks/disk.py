@@ -15,7 +15,7 @@ from typing import Any
 
 from crosswind.clusters.disks import control, syncs
 from crosswind.clusters.disks.fuse.mounting import needs_user_namespace, remove_dead
-from crosswind.clusters.disks.tree import Lost
+from crosswind.clusters.disks.tree import Lost, Torn
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.process_tree import (
     ENDED,
@@ -86,13 +86,14 @@ class Disk:
         as_user = ["--preserve-credentials", "--user"] if needs_user_namespace() else []
         return ["nsenter", f"--target={self._joined}", *as_user, "--mount", "--", *enter]
 
-    def cut_power(self, *programs: subprocess.Popen[Any], torn: int | None = None) -> Lost:
+    def cut_power(self, *programs: subprocess.Popen[Any], torn: Torn = None) -> Lost:
         """Kill the programs as a power failure does: all at once, together with what they have not synced.
 
         The power is on again when this returns, and the disk can be used. Each program must lead a process
         group of its own (process_group=0 or start_new_session=True). All its descendants die too, and so do the
         daemons that use the disk.
-        torn: a seed that draws how much of the unsynced data had reached the disk nevertheless
+        torn: a seed that draws how much of the unsynced data had reached the disk nevertheless;
+              "zeros": the new names and lengths had, but not the bytes
         """
         self._end(programs, self.off)
         return self.on(torn)
@@ -140,7 +141,7 @@ class Disk:
         """Turn the power off: nothing reaches the disk any more, and every request fails."""
         self.ask("off")
 
-    def on(self, torn: int | None = None) -> Lost:
+    def on(self, torn: Torn = None) -> Lost:
         """Turn the power on again, and return what was lost. All programs that used the disk must have ended."""
         return Lost(**self.ask("on", torn=torn))
 

@@ -13,12 +13,16 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, Literal, Union
 
 from crosswind.clusters.disks.content import Content
 from crosswind.clusters.disks.fuse.protocol import ROOT
 from crosswind.clusters.disks.node import UNNAMED, Entry, Node, Step, Xattr, apply
 from crosswind.clusters.disks.unsynced import Journaled, Unsynced
+
+# How much of the unsynced data had reached the disk at a power failure. None: nothing. A number: a part that this
+# seed draws. "zeros": all names and lengths, but no bytes.
+Torn = Union[int, Literal["zeros"], None]
 
 # So many files are named in words.
 _NAMED = 3
@@ -201,14 +205,11 @@ class Tree:
         if self.unsynced:
             self.unsynced.journal_written()
 
-    def lose_power(self, seed: int | None) -> Lost:
-        """Go back to what is durable.
-
-        seed: draws how much of the rest had reached the disk nevertheless; None: nothing
-        """
-        draw = None if seed is None else Random(seed)
+    def lose_power(self, seed: Torn) -> Lost:
+        """Go back to what is durable, and to as much of the rest as `seed` says."""
+        draw, zeros = Random(seed) if isinstance(seed, int) else None, seed == "zeros"
         before = self._contents()
-        kept = draw.randint(0, len(self._journal)) if draw else 0
+        kept = draw.randint(0, len(self._journal)) if draw else len(self._journal) if zeros else 0
         undone = self._journal[kept:]
         for step in reversed(undone):
             apply(step)
@@ -217,7 +218,7 @@ class Tree:
         self.changed.clear()
         after = self._contents()
         lost_bytes = [content.size_bytes for content in before if content not in after]
-        lost_bytes += [content.lose_power(draw) for content in after]
+        lost_bytes += [content.lose_power(draw, keeps_length=zeros) for content in after]
         names = [os.fsdecode(name) for step in undone for name in _names(step)]
         return Lost(sum(map(bool, lost_bytes)), sum(lost_bytes), len(names), tuple(dict.fromkeys(names)))
 

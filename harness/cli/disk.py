@@ -34,6 +34,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                 metavar="SEED",
                 help="a part of the unsynced data, drawn from this seed, had reached the disk",
             )
+            verb.add_argument(
+                "--zeros",
+                dest="torn",
+                action="store_const",
+                const="zeros",
+                help="new files and appends keep their length, and hold only zeros",
+            )
         elif name == "slow":
             verb.add_argument(
                 "by", type=duration_s, metavar="TIME", help="how much longer each write and sync takes: 20ms"

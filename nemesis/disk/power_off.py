@@ -19,6 +19,7 @@ from crosswind.nemesis.targets import choose_nodes
 # What a majority has acknowledged is lost only if most nodes lose it.
 WEIGHTS = {"all": 3, "majority": 3, "leader": 1, "one": 1}
 TORN = 0.25
+ZEROS = 0.125
 
 
 class PowerOff(BaseNemesis):
@@ -28,7 +29,8 @@ class PowerOff(BaseNemesis):
     aimable = True
     targets = tuple(WEIGHTS)
     # torn: a part of the data that was not synced has reached the disk nevertheless, sector by sector.
-    options = {"pick": PICK, "torn": (False, True)}
+    # "zeros": new files and appends have their full length, and hold only zeros.
+    options = {"pick": PICK, "torn": (False, True, "zeros")}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
@@ -39,13 +41,13 @@ class PowerOff(BaseNemesis):
             first,
             windows,
             targets,
-            lambda: {"pick": draw_pick(rng), "torn": rng.random() < TORN},
+            lambda: {"pick": draw_pick(rng), "torn": _draw_torn(rng)},
         )
 
     async def inject(self, cluster: CanLosePower, step: Step) -> Evidence:
         pick = step.options["pick"]
         chosen = await choose_nodes(cluster, step.target, pick, avoid=("down",), aim=step.aim)
-        torn = round(pick * 1000) if step.options["torn"] else None
+        torn = round(pick * 1000) if step.options["torn"] is True else step.options["torn"] or None
         return await take_down(
             cluster,
             step,
@@ -57,6 +59,11 @@ class PowerOff(BaseNemesis):
 
     async def heal(self, cluster: CanLosePower, step: Step) -> Evidence:
         return await start_again(cluster, step, "without power")
+
+
+def _draw_torn(rng: Random) -> bool | str:
+    drawn = rng.random()
+    return "zeros" if TORN <= drawn < TORN + ZEROS else drawn < TORN
 
 
 def tell_lost(facts: Facts) -> str:

@@ -294,6 +294,20 @@ def test_a_new_name_needs_more_than_fdatasync(
     assert contents(folder) == {left: b"text"}
 
 
+def test_unsynced_bytes_can_be_zeros_of_the_full_length(disk, folder):
+    (folder / "log").write_bytes(b"o" * 5000)
+    disk.sync()
+    with (folder / "log").open("ab") as log, (folder / "synced").open("wb", buffering=0) as synced:
+        synced.write(b"s" * 9000)
+        os.fsync(synced.fileno())
+        log.write(b"n" * 9000)
+    (folder / "new").write_bytes(b"n" * 9000)
+    disk.off()
+    assert disk.on(torn="zeros").bytes == 18_000
+    left = {name: (folder / name).read_bytes() for name in ("log", "new", "synced")}
+    assert left == {"log": b"o" * 5000 + bytes(9000), "new": bytes(9000), "synced": b"s" * 9000}
+
+
 def test_a_torn_write(disk: Disk, folder: Path) -> None:
     """Each sector has its old or its new bytes, and what was synced is untouched."""
     path, seen = folder / "file", set()

@@ -10,7 +10,7 @@ POWER_OFF = NEMESES["power-off"]
 NOTHING = {"lost_bytes": 0, "lost_files": 0, "lost_entries": 0}
 
 
-@pytest.mark.parametrize(("torn", "seed"), [(False, None), (True, 500)])
+@pytest.mark.parametrize(("torn", "seed"), [(False, None), (True, 500), ("zeros", "zeros")])
 def test_it_says_what_was_lost(torn: bool, seed: int | None) -> None:
     cluster, asked = FakeCluster(), step("power-off", "majority", pick=0.5, torn=torn)
     wait(POWER_OFF.inject(cluster, asked))
