@@ -24,7 +24,8 @@ ASK_AFTER_S = 0.002
 # After this time it is guessed to wait: if the database denies it, and if it cannot be asked.
 SLOW_S, UNASKED_S = 3.0, 0.5
 GAVE_UP = "its caller closed the connection while it was held"
-_LOOK_S = 0.001
+# The least and the most time between two looks at the threads.
+_LOOK_S, _SLOWEST_LOOK_S = 0.001, 0.03
 _REDIS_KEY = re.compile(rb"\*\d+\r\n\$\d+\r\n\w+\r\n\$\d+\r\n([^\r]*)")
 _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
 
@@ -130,8 +131,8 @@ class Gate:
         """Wait up to wait_s for traffic, and then until nothing moves. Return False if that takes over limit_s."""
         if wait_s:
             await self._nap(wait_s)
-        until_s = time.monotonic() + limit_s
-        while time.monotonic() < until_s and self._taps.gate is self:
+        began_s = time.monotonic()
+        while time.monotonic() < began_s + limit_s and self._taps.gate is self:
             events, databases = self._events, self._databases()
             if await self._is_answered() and (before := self._activity(databases)) is not None:
                 for _ in range(4):  # read what those threads sent before they slept
@@ -139,7 +140,8 @@ class Gate:
                 if events == self._events and before == self._activity(databases):
                     return True
             if events == self._events:
-                await self._nap(_LOOK_S)
+                # On a busy machine, frequent looks take the processor from the very thread that is awaited.
+                await self._nap(min(max(_LOOK_S, (time.monotonic() - began_s) / 2), _SLOWEST_LOOK_S))
         return False
 
     def report(self) -> list[Facts]:
