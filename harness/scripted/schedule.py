@@ -119,6 +119,9 @@ class Schedule:
         # {node: its name as an actor}. Nodes of one role are numbered as they join, since any may get a job.
         self._nodes: dict[str, str] = {}
         self._idle: set[str] = set()
+        # The workers that wait for a job in a server, and those whose wait has ended.
+        self._waiting: set[str] = set()
+        self._woken: set[str] = set()
         self._owners: dict[int, str] = {}
         self._given_up: set[str] = set()
         self._moved = self._running = ""
@@ -257,6 +260,7 @@ class Schedule:
             step = Step(actor, f"gets the {reply} to {self._label(request)}", is_slow=request.is_slow)
         else:
             step = request.step = Step(actor, self._label(request), self._link(request))
+            step.has_job = request.facts["source"] in self._woken
             request.repeats = repeated(request, self._taken, is_function=actor in self._functions)
             self._taken.append(request)
         self._trace.steps.append(step)
@@ -405,6 +409,7 @@ class Schedule:
 
     def _hear(self, steps: list[Facts], *, slept: bool) -> None:
         waits = {it["source"] for it in steps if not it["is_step"]}
+        self._waiting, self._woken = waits, (self._woken | self._waiting) - waits
         self._idle = waits | {it for it in self._idle if it not in self._nodes}
         new = []
         earlier = [it for it in self._open.values() if it.step and it.state != "answered"]

@@ -24,6 +24,7 @@ class Step:
     is_switch: whether another actor was stopped for it. waited: whether it waited in the server, as for a lock
     is_wake:   whether it only shows the end of such a wait. An order does not count it
     is_slow:   whether it is the arrival of a slow reply. at_once: whether it was released at once with the next
+    has_job:   whether it is of a worker that a server has woken from its wait for a job, and so is no idle poll
     """
 
     actor: str
@@ -35,6 +36,7 @@ class Step:
     is_wake: bool = False
     is_slow: bool = False
     at_once: bool = False
+    has_job: bool = False
 
     def __str__(self) -> str:
         outcome = f" -> {self.outcome}" * bool(self.outcome)
@@ -85,4 +87,5 @@ def is_serial(steps: Sequence[Step]) -> bool:
 
 
 def _is_idle(step: Step) -> bool:
-    return step.outcome in ("empty", "0") or step.label in ("COMMIT of nothing", "ROLLBACK")
+    found_nothing = step.outcome in ("empty", "0") or step.label in ("COMMIT of nothing", "ROLLBACK")
+    return found_nothing and not step.has_job

@@ -165,6 +165,15 @@ def test_an_idle_worker_overlaps_only_with_one_whose_job_it_asks_for(steps, expe
     assert overlaps([Step(actor, label, "w -> db", outcome) for actor, label, outcome in words]) is expected
 
 
+@pytest.mark.parametrize("has_job", [True, False])
+def test_a_worker_with_a_job_overlaps_even_if_it_finds_nothing(has_job):
+    push, look = (
+        Step("A", "LPUSH", "client -> db", "ok"),
+        Step("worker", "GET", "w -> db", "empty", has_job=has_job),
+    )
+    assert overlaps([push, look, push]) is has_job
+
+
 def test_a_mark_belongs_to_the_last_step_of_a_turn():
     turns = ["A", "A~", "A", "w-1*", "B&", "A"]
     assert spell_order(turns) == "A:2~ A:1 w-1:1* B:1& A:1"
