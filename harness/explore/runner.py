@@ -318,10 +318,13 @@ class Runner:
         return sorted(missing)
 
     def _await_poll(self, point: Point) -> None:
-        """Let an idle caller poll before the scenario begins. The number of a later poll counts that one."""
+        """Let an idle caller poll twice before the scenario begins. The number of a later poll counts these."""
         name, until_s = (point.source, point.target, *point.message), time.monotonic() + self.patience_s
-        while name not in map(name_of, self._traffic.read()) and time.monotonic() < until_s:
+        self._traffic.read()  # these may have come before the fault was set
+        polls = 0
+        while polls < 2 and time.monotonic() < until_s:
             time.sleep(CALM_S / 5)
+            polls += sum(name_of(it) == name for it in self._traffic.read())
 
     def _await_stragglers(self, point: Point) -> None:
         """Wait for the last run's late exchanges of this name, or one of them would take the next run's fault."""
