@@ -49,7 +49,6 @@ class Actor(NamedTuple):
     answers: tuple = ()
     idle_after: str = ""
     pending: tuple | None = None
-    has_written: bool = False
     is_blocked: bool = False
     snapshot: int | None = None
     is_lost: bool = False
@@ -281,9 +280,8 @@ class Interpreter:
         if self._is_redis:
             # Redis can refuse a command that it would queue. Its EXEC then fails too, which has the same effect.
             return not (self._strict and self._routine_name(state, place, request))
-        if request.verb == "commit":
-            return state.actors[place].has_written or not self._strict
-        return request.verb != "get"
+        # Without deferred constraints, a COMMIT waits for no lock.
+        return request.verb not in ("get", "commit")
 
     def _disconnect(self, state, place):
         return self._end_transaction(state, place).with_actor(place, idle_after="")
@@ -326,10 +324,7 @@ class Interpreter:
         changed, state = {cell: old if new is None else new}, state.with_actor(place, is_blocked=False)
         if actor.pending is None:
             return state.with_cells(changed), answer
-        has_written = actor.has_written or (new is not None and request.verb != "get_for_update")
-        return state.with_actor(
-            place, pending=tuple((own | changed).items()), has_written=has_written
-        ), answer
+        return state.with_actor(place, pending=tuple((own | changed).items())), answer
 
     def _insert(self, state, place):
         """Take one of the two steps of INSERT … WHERE NOT EXISTS, which sees only the rows from before its start."""
@@ -343,4 +338,4 @@ class Interpreter:
         return any(cell in dict(it.pending or ()) for it in others)
 
     def _end_transaction(self, state, place):
-        return state.with_actor(place, pending=None, has_written=False)
+        return state.with_actor(place, pending=None)
