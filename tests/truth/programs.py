@@ -138,9 +138,6 @@ class Writer:
             lines += self.guarded(self.look() + (self.transaction() if self.chance(transactions) else plain))
         return lines
 
-    def racers(self, names, least=2):
-        return {it: self.requests(self.rng.randint(least, 3 if len(names) < 3 else least)) for it in names}
-
 
 def one_fault(w):
     w.pick_faults(3, [*BREAKS, "error-reply"])
@@ -190,13 +187,14 @@ def killed(w):
     if w.chance(0.3):
         w.server, w.faults = "redis", ("restart",)
         return w.program({"A": w.work(1, transactions=0)}, greets=False)
-    w.pick_faults(2, [*BREAKS, "crash", "error-reply"])
+    w.pick_faults(1, [*BREAKS, "crash", "crash", "error-reply"])
     trigger = w.rng.choice(["pop", "block"]) if w.server == "redis" else "pop"
     return w.program({"worker": w.work(w.rng.choice([1, 2]))}, trigger=trigger)
 
 
 def race(w):
-    return w.program(w.racers("ABC" if w.chance(0.25) else "AB"), switches=2)
+    lengths = w.rng.choice([(2, 2), (2, 2), (3, 2), (2, 1, 1)])
+    return w.program({name: w.requests(it) for name, it in zip("ABC", lengths, strict=False)}, switches=2)
 
 
 def race_of_transactions(w):
