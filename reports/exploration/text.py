@@ -80,11 +80,11 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
     async_, await_ = ("async ", "await ") if result.is_async else ("", "")
     run = f"{await_}{result.scenario}(app, crosswind.new_key())"
     body = [f"{run}  # warm up"] * (not (point and point.first_run))
-    faulted = [run]
+    faulted = [run] * (point.runs if point else 1)
     if trial.saw_fault:
         faulted = [
             "try:",
-            f"    {run}",
+            *(f"    {it}" for it in faulted),
             "except Exception:  # the test's own client sees the fault",
             "    pass",
         ]
