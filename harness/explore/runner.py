@@ -30,6 +30,8 @@ MOST_CALM_ROUNDS = 40
 PATIENCE_S = 2.0
 # How many runs at least wait for an exchange that only some runs have.
 LATER_RUNS = 10
+# The real labels, the names that come after the scenario has returned, and `recover_s`.
+Knowledge = tuple[dict[str, str], set[Name], float]
 
 
 class FailsWithoutFault(Exception):
@@ -99,6 +101,16 @@ class Runner:
     def _look_for_strangers(self, *, closely: bool) -> None:
         calls = self._app.strangers(closely=closely)
         self.strangers |= {(self._app.roles[node], address): None for node, address in calls}
+
+    @property
+    def knowledge(self) -> Knowledge:
+        """Return what the runs without faults have shown, which a runner in another process needs for trials."""
+        return {**self._labels}, self._late, self.recover_s
+
+    @knowledge.setter
+    def knowledge(self, known: Knowledge) -> None:
+        labels, self._late, self.recover_s = known
+        self._labels |= labels
 
     @property
     def fresh(self) -> str:
