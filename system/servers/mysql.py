@@ -8,6 +8,7 @@ from pathlib import Path
 
 from crosswind.system.interface import Node, Start
 from crosswind.system.servers.programs import ANSWER_S, find_program
+from crosswind.system.servers.templates import copying
 
 _REMEDY = "apt install mariadb-server, or conda install -c conda-forge mysql-server"
 # It runs at every start. The servers' own root user may log in only through a socket file.
@@ -57,6 +58,7 @@ class MySQL:
             **(_OF_MARIADB if is_mariadb else _OF_MYSQL),
         } | self.settings
         config = f"--defaults-file={node.directory / 'my.cnf'}"
+        setup: Sequence[object]
         if is_mariadb:
             beside = tuple(str(server.parent.parent / folder) for folder in ("bin", "scripts"))
             install = find_program(
@@ -65,6 +67,11 @@ class MySQL:
             setup = [install, config, "--skip-test-db", "--auth-root-authentication-method=normal"]
         else:
             setup = [server, config, "--initialize-insecure"]
+        # A path may lead out of the data directory, and a subclass may write other settings.
+        if type(self).start is MySQL.start and not any("/" in str(it) for it in self.settings.values()):
+            of_node = ("datadir", "tmpdir", "bind_address", "port", "secure_file_priv")
+            shared = {name: value for name, value in settings.items() if name not in of_node}
+            setup = copying(setup, server, (shared, self.settings, [it for it in setup if it != config]))
         return Start(
             [server, config, f"--init-file={node.directory / 'init.sql'}"],
             files={

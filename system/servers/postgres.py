@@ -13,6 +13,7 @@ from pathlib import Path
 
 from crosswind.system.interface import Node, Start
 from crosswind.system.servers.programs import ANSWER_S
+from crosswind.system.servers.templates import copying
 
 _IPC_RMID = 0
 # PostgreSQL does not start with a lock file that a crash has left empty. Remove that first, as an operator would.
@@ -48,10 +49,13 @@ class Postgres:
             "dynamic_shared_memory_type": "mmap",  # a killed server would leave files in /dev/shm
         } | self.settings
         options = [f"--{name}={value}" for name, value in settings.items()]
+        server = self._initdb.with_name("postgres")
+        setup = [self._initdb, "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-U", self.user, "data"]
         return Start(
-            [*UNLOCK_POSTGRES, self._initdb.with_name("postgres"), "-D", "data", *options],
+            [*UNLOCK_POSTGRES, server, "-D", "data", *options],
             files={"hba.conf": "host all,replication all all trust\n"},
-            setup=[self._initdb, "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-U", self.user, "data"],
+            # A subclass may read or change the setup.
+            setup=copying(setup, server, setup) if type(self).start is Postgres.start else setup,
             root=False,
         )
 
