@@ -94,27 +94,41 @@ class Containers:
         troubles = []
         for site, pid in list(self._up.items()):
             condition = await self._engine.condition(self._container(site))
-            if condition.runs or self._up.get(site) != pid:  # a fault may have ended it just now
-                continue
-            await self._leave(site)
-            if site in self._damaged() or (self.disks and self.disks.excuses(site)):
-                continue
-            code = condition.exit_code
-            try:
-                logs = await self._engine.logs(self._container(site))
-                trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
-                trouble = trouble or host.told_to_end(code)
-            except ClusterError:
-                trouble = "another process removed its container"
-            if trouble is None:
-                time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
-                self.exits.append(
-                    {"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)}
-                )
-            else:
+            # A fault may have ended it just now.
+            if self._up.get(site) == pid and (trouble := await self._note_exit(site, condition)):
                 troubles.append(f"{site} ended: {trouble}")
         if troubles:
             raise ClusterError("; ".join(troubles))
+
+    async def note_crash(self, site: str) -> Condition:
+        """Return a container's condition, and note if it has crashed since the last look.
+
+        Call it before a fault that would hide the crash or excuse it.
+        """
+        pid = self._up.get(site)
+        condition = await self._engine.condition(self._container(site))
+        if pid is not None and self._up.get(site) == pid:
+            await self._note_exit(site, condition)
+        return condition
+
+    async def _note_exit(self, site: str, condition: Condition) -> str | None:
+        """Note the exit of a container that should run. Return the reason instead if it is not the system's."""
+        if condition.runs:
+            return None
+        is_excused = site in self._damaged() or (self.disks and self.disks.excuses(site))
+        await self._leave(site)
+        if is_excused:
+            return None
+        code = condition.exit_code
+        try:
+            logs = await self._engine.logs(self._container(site))
+        except ClusterError:
+            return "another process removed its container"
+        trouble = self.disks.blame(site, logs, code) if self.disks else host.reason(logs, code)
+        if not (trouble := trouble or host.told_to_end(code)):
+            time_ns = condition.ended_ns - time.time_ns() + time.monotonic_ns()
+            self.exits.append({"node": site, "time_ns": time_ns, "code": code, "why": host.last_line(logs)})
+        return trouble
 
     async def failure(self) -> ClusterError:
         """Wait until a container ends and the system under test is not the reason, or the engine fails; return why."""
@@ -135,7 +149,7 @@ class Containers:
         return {site: facts for site, facts in zip(sites, ended, strict=True) if isinstance(facts, dict)}
 
     async def _start(self, site: str) -> Facts:
-        was = await self._engine.condition(self._container(site))
+        was = await self.note_crash(site)
         if was.runs:
             await self._started(site, was)
             self._up[site] = was.pid
@@ -169,7 +183,7 @@ class Containers:
         return {"pid": was.pid, "gone": not now.runs, "exit_code": now.exit_code}
 
     async def _leaving(self, site: str) -> Condition:
-        condition = await self._engine.condition(self._container(site))
+        condition = await self.note_crash(site)
         await self._leave(site)
         return condition
 

@@ -7,7 +7,7 @@ import os
 import subprocess
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -30,6 +30,7 @@ class Disks:
     private: whether only commands made by `command` see the files
     damaged: the nodes with lasting damage. filled: those whose disk a fault has ever made full
     pass_syncs: whether sync() and syncfs() of the commands made by `command` reach the disks
+    look: for a cluster that learns of exits only when it looks; called before a node's exit is excused, or no longer
     """
 
     def __init__(self, *, private: bool = True) -> None:
@@ -39,6 +40,7 @@ class Disks:
         self.damaged: set[str] = set()
         self.filled: set[str] = set()
         self.pass_syncs = False
+        self.look: Callable[[str], Awaitable[object]] | None = None
 
     async def mount(self, directories: Mapping[str, Path]) -> None:
         """Raises ClusterError where nothing can be mounted."""
@@ -97,7 +99,7 @@ class Disks:
 
     async def harm(self, node: str, how: str, delay_s: float = 0.0) -> Facts:
         if how != "slow":
-            self._failing.add(node)
+            await self._set_failing(node, failing=True)
         if how == "full":
             self.filled.add(node)
         await self._each([node], lambda disk: disk.harm(how, delay_s))
@@ -105,9 +107,14 @@ class Disks:
 
     async def heal(self, node: str) -> Facts:
         (affected,) = await self._each([node], Disk.heal)
-        failed = node in self._failing
-        self._failing.discard(node)
+        if failed := node in self._failing:
+            await self._set_failing(node, failing=False)
         return {node: {"slow_syncs": 0 if failed else affected, "refused": affected if failed else 0}}
+
+    async def _set_failing(self, node: str, *, failing: bool) -> None:
+        if self.look:
+            await self.look(node)
+        (self._failing.add if failing else self._failing.discard)(node)
 
     async def points(self, node: str) -> dict[str, int]:
         """Return how often the node has come to each crash point."""
@@ -135,7 +142,7 @@ class Disks:
         fail: the call at the point fails, and the node may end by itself until `heal`
         """
         if fail and await self.disarm([node]):
-            self._failing.add(node)
+            await self._set_failing(node, failing=True)
         return dict((await self._each([node], lambda disk: disk.release(fail=fail)))[0])
 
     async def flip(self, node: str, pick: float) -> Facts:
@@ -167,10 +174,12 @@ class Disks:
 
     def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None:
         """Return why this host is to blame for the exit of a node with these logs, if it is."""
-        if node not in self.filled:
+        if not self.filled:
             return reason(logs, code)
         # The logs cannot tell the fault from a host that is really full, so look at the host's disk.
-        return disk_trouble(self._disks[node].path.parent) or reason(logs, code, was_filled=True)
+        # Other nodes log the error too, if the node with the full disk has sent it to them.
+        disk = self._disks.get(node) or self._disks[min(self.filled)]
+        return disk_trouble(disk.path.parent) or reason(logs, code, was_filled=True)
 
     def expect_all(self) -> None:
         """Raise ClusterError if something else than a fault has ended a disk."""

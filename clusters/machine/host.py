@@ -108,7 +108,7 @@ def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str
     """Return why a process with these logs ended with this code, if its last lines or the code show that the system
     under test is not the reason.
 
-    was_filled: whether a fault has ever filled the node's own disk. Its logs may still tell of that
+    was_filled: whether a fault has ever filled the disk of this node or of another. The logs may still tell of that
     """
     said = b"".join(log[-4096:] for log in logs)
     for number, why in _TROUBLES.items():

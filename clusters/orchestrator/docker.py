@@ -120,7 +120,8 @@ class DockerCluster(Observed, HasDisks):
         engine = await asyncio.to_thread(Engine)
         slot = slots.attach() if self._attach else await asyncio.to_thread(free_slot, engine)
         self._up = up = Deployment(engine, slot, self._data_dir, self.nodes, self.workers)
-        up.containers.disks = self._disks
+        if self._disks:
+            up.containers.disks, self._disks.look = self._disks, up.containers.note_crash
         self.starts, self.exits = up.containers.starts, up.containers.exits
         try:
             await up.watch_host(own=not self._attach)
@@ -154,13 +155,14 @@ class DockerCluster(Observed, HasDisks):
     async def failure(self) -> ClusterError:
         """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
         up = self._running("failure")
-        # Faults of disks may end nodes.
-        looking = asyncio.create_task((self._disks or up.containers).failure())
-        looking.add_done_callback(lambda task: None if task.cancelled() else up.fail(task.result()))
+        tasks = [asyncio.create_task(it.failure()) for it in (self._disks, up.containers) if it]
+        for task in tasks:
+            task.add_done_callback(lambda task: None if task.cancelled() else up.fail(task.result()))
         try:
             return await asyncio.shield(up.failure)
         finally:
-            looking.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def save_logs(self, into: Path) -> None:
         """Copy the nodes' files as LocalCluster.save_logs does, with all nodes paused. Copies nothing if

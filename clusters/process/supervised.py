@@ -67,7 +67,7 @@ class Supervised(HasDisks):
 
     def _blame(self, facts: Facts) -> str | None:
         """Return why the node's machine is to blame for an exit, if it is."""
-        was_filled = self._disks is not None and facts["node"] in self._disks.filled
+        was_filled = bool(self._disks and self._disks.filled)
         return host.trouble(self._data_dir / facts["node"], facts["code"], was_filled=was_filled)
 
     def _may_end(self, node: str) -> bool:

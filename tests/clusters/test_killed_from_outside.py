@@ -104,3 +104,22 @@ def test_a_container(
         assert [(exit_["node"], exit_["code"]) for exit_ in cluster.exits] == exits
 
     asyncio.run(play())
+
+
+@pytest.mark.parametrize("verb", ["kill", "stop", "start"])
+def test_a_fault_does_not_hide_the_crash_of_a_container(verb):
+    async def ignore(*_):
+        pass
+
+    async def play():
+        engine = Engine()
+        engine.start = engine.condition
+        cluster = Containers(engine, str, ignore, ignore)
+        await cluster.start(["crashed", "killed"])
+        engine.exit_codes["crashed"] = 1
+        for _ in range(2):
+            await cluster.kill(["killed"])
+        await getattr(cluster, verb)(["crashed"])
+        assert [it["node"] for it in cluster.exits] == ["crashed"]
+
+    asyncio.run(play())

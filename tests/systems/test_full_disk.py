@@ -10,7 +10,6 @@ import pytest
 import crosswind
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.sidecar import image
-from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.user.backends.compose import ComposeCluster
 from tests.systems.ssh.apps import on_machines
 from tests.systems.ssh.conftest import bed, started_bed  # noqa: F401
@@ -42,17 +41,14 @@ async def crash(cluster, node):
             await asyncio.sleep(0.02)
 
 
-async def crash_both(cluster):
-    await cluster.harm_disk("a", "full")
-    await cluster.mend_disk("a")
-    for node in "ab":
-        await crash(cluster, node)
-
-
-async def blames_the_host_for_b_alone(cluster):
-    await crash_both(cluster)
+async def blames_the_host_only_before_the_fault(cluster):
+    await crash(cluster, "b")
     failure = str(await cluster.failure())
     assert failure.startswith("b ended: ") and failure.endswith("its disk is full")
+    await cluster.harm_disk("b", "full")  # a may have its line from b
+    await cluster.mend_disk("b")
+    await crash(cluster, "a")
+    await cluster.kill(["a"], lose_unsynced=False)
     assert [(it["node"], it["why"]) for it in cluster.exits] == [("a", "it gives up")]
 
 
@@ -70,7 +66,7 @@ def play(cluster, body):
 @pytest.mark.long
 @pytest.mark.systems
 def test_over_ssh(bed):  # noqa: F811
-    on_machines(Pair, bed.names(2), blames_the_host_for_b_alone, disks=True)
+    on_machines(Pair, bed.names(2), blames_the_host_only_before_the_fault, disks=True)
 
 
 @pytest.mark.docker(images=False)
@@ -95,11 +91,14 @@ def test_with_compose(tmp_path):
         ports = {"client": PORT}
 
     async def body(cluster):
-        await crash_both(cluster)
+        await blames_the_host_only_before_the_fault(cluster)
         await cluster.harm_disk("c", "full")  # as long as the fault lasts, a node may end
         await crash(cluster, "c")
-        with pytest.raises(ClusterError, match=r"^b ended: its disk is full$"):
-            await cluster.save_logs(tmp_path / "logs")
-        assert [(it["node"], it["why"]) for it in cluster.exits] == [("a", "it gives up")]
+        await cluster.mend_disk("c")
+        await cluster.start_nodes(["c"])
+        await crash(cluster, "c")
+        await cluster.harm_disk("c", "full")  # but that excuses no earlier crash
+        await cluster.save_logs(tmp_path / "logs")
+        assert [it["node"] for it in cluster.exits] == ["a", "c"]
 
     play(ComposeCluster(Composed, 1, Composed.nodes, data_dir=tmp_path / "data", disks=True), body)

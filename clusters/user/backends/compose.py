@@ -120,7 +120,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         slot = await asyncio.to_thread(free_slot, engine)
         names: dict[str, str] = {}
         containers = Containers(engine, names.__getitem__, self._started, _ending)
-        containers.disks = self._disks
+        if self._disks:
+            containers.disks, self._disks.look = self._disks, containers.note_crash
         self._up = up = _Project(engine, slot, containers, names)
         self.starts, self.exits = containers.starts, containers.exits
         try:
@@ -185,14 +186,13 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
     async def failure(self) -> ClusterError:
         """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
         up = self._running("failure")
-        # Faults of disks may end nodes.
-        looking = asyncio.create_task((self._disks or up.containers).failure())
-        shaping = asyncio.create_task(up.failures.get())
+        tasks = [asyncio.create_task(it.failure()) for it in (self._disks, up.containers) if it]
+        tasks.append(asyncio.create_task(up.failures.get()))
         try:
-            return await next(asyncio.as_completed([looking, shaping]))
+            return await next(asyncio.as_completed(tasks))
         finally:
-            looking.cancel()
-            shaping.cancel()
+            for task in tasks:
+                task.cancel()
 
     async def save_logs(self, into: Path) -> None:
         """Copy the nodes' output to into/<node>/stdout.log and stderr.log, and write into/lag.jsonl and

@@ -14,6 +14,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source
 from crosswind.clusters.machine import scratch
+from crosswind.clusters.machine.host import DISK_FULL
 from crosswind.clusters.netns.network import BETWEEN_NODES, WITH_CLIENTS, HasNetwork, Links
 from crosswind.clusters.ssh import names
 from crosswind.clusters.ssh.connection import Connection
@@ -213,6 +214,8 @@ class SshCluster(HasNetwork, SystemCluster):
 
     def _blame(self, facts: Facts) -> str | None:
         it = self._fleet.of[facts["node"]]
+        if it.trouble == DISK_FULL and self._disks and self._disks.filled:
+            return None  # its log may repeat the error of a node on another machine
         return it.trouble and f"on {it.name}, {it.trouble.replace('TMPDIR', 'CROSSWIND_SSH_DIR')}"
 
     def _is_root(self, name: str) -> bool:
