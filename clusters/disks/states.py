@@ -212,6 +212,8 @@ class Crashed:
         changes = self.changes
         first, *others = outcome.zeroed
         more = f" and {len(others):,} more" if others else ""
+        if first in outcome.arrived:
+            return f"`{changes[first]}` ended in zeros: the disk had the length, but only the first bytes"
         later = [it for it in outcome.arrived if it > first]
         overtaken = f"; the later `{changes[later[-1]]}` had reached the disk" if later else ""
         return (
@@ -276,6 +278,8 @@ class Crashed:
             yield State(0, at, at + 1, zeros=True)
         for at in appends:  # all but the end of one file
             yield State(0, count, count, without=at, zeros=True)
+        for at in appends:  # each prefix, and the next append with zeros at its end
+            yield State(0, at + 1, at + 1, tear="all but its last changed sector", zeros=True)
 
     def _outcome(self, state: State) -> _Outcome:
         outcome = _Outcome()
@@ -362,7 +366,8 @@ def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool
     numbers = [number for number in write.sectors if number not in file.held]
     if state.tear and at == state.end - 1:
         numbers = TEARS[state.tear](numbers)
-    if numbers != [*write.sectors][: len(numbers)]:  # otherwise the file just ends early
+    ends_early = numbers == [*write.sectors][: len(numbers)] and not (state.zeros and state.tear)
+    if not ends_early:
         file.unplaced |= write.new_pages & {*map(_page_of, write.sectors.keys() - set(numbers))}
     numbers = [number for number in numbers if _page_of(number) not in file.unplaced]
     if not journaled:

@@ -178,6 +178,13 @@ def test_an_append_can_have_its_length_and_only_zeros(tmp_path):
     assert all(data.startswith(old) for data in found)
 
 
+@pytest.mark.parametrize(("had", "kept"), [(4000, 96), (0, 4096)])
+def test_an_append_can_have_its_length_and_zeros_in_its_last_block(tmp_path, had, kept):
+    tree = following(tmp_path, a=b"1" * had)
+    write(tree, b"a", had, b"2" * (kept + 2000))
+    assert "ended in zeros" in contents(tree)[b"1" * had + b"2" * kept + bytes(2000)]
+
+
 def test_a_sample_has_zeros_and_a_replay_also_has_the_states_that_they_displace(tmp_path, monkeypatch):
     tree = following(tmp_path, a=b"")
     for number in range(6):
