@@ -11,7 +11,7 @@ promises "at-least-once" or "exactly-once".
 
 Members may compete for single records, as in NATS JetStream and Redis Streams. Then the group's records have no order:
 one that a member has not acknowledged comes again after later ones. And other members may have taken records from the
-middle of a crashed poll's run.
+middle of a crashed poll's run. Members that name no group are taken to be one group.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import groupby
+from itertools import groupby, pairwise
 from typing import Any
 
 from crosswind.checkers.classics.calls import identity, named, precedes
@@ -36,12 +36,14 @@ Answers = Sequence[tuple[Any, Sequence[tuple[int, Any]]]]  # each key with its o
 class _Group:
     """got: {key: {offset: the calls that got it}}. maybe: {key: the offsets that crashed calls got}
     values: {key: the records of either kind}. blind: crashed polls without an answer
+    keys: the logs to which members have subscribed, as far as they say
     """
 
     got: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))
     maybe: dict[str, set[int]] = field(default_factory=lambda: defaultdict(set))
     values: dict[str, set[Hashable]] = field(default_factory=lambda: defaultdict(set))
     blind: list[Call] = field(default_factory=list)
+    keys: set[str] = field(default_factory=set)
 
 
 class Groups:
@@ -57,13 +59,16 @@ class Groups:
         self._in_order = delivery != "at-least-once" and not compete
         self._groups: dict[str, _Group] = defaultdict(_Group)
         self._members: dict[Any, str] = {}
-        self._got = self._again = self._excused = 0
+        self._got = self._again = self._excused = self._behind = 0
 
     def move(self, op: Op) -> None:
         """Note an assign or a subscribe."""
         self._members.pop(op.process, None)
-        if op.f == "subscribe" and isinstance(op.value, dict) and "group" in op.value:
-            self._members[op.process] = str(op.value["group"])
+        said = op.value if isinstance(op.value, dict) else {"keys": op.value}
+        if op.f == "subscribe" and ("group" in said or self.compete):
+            name = self._members[op.process] = str(said.get("group", "unnamed"))
+            keys = said.get("keys")
+            self._groups[name].keys.update(map(str, keys if isinstance(keys, list | tuple) else ()))
 
     def of(self, process: Any) -> str | None:
         """Return the group of which a process is a member now."""
@@ -112,17 +117,24 @@ class Groups:
             elif (following := next((it[0] for it in some if it[0] in got), None)) is not None:
                 runs += [(run, following) for run in pending]
                 pending = []
+        if got or key in group.keys:
+            self._behind += sum(map(len, pending))
         blind = sorted(group.blind, key=lambda it: order(it.invoke), reverse=True) if self._may_lose else []
-        taking_until: Op | None = (
-            None  # how long the last crashed poll may have taken turns with other members
-        )
+        # How long the last crashed poll may have taken turns with other members, and when it ended.
+        taking_until: Op | None = None
+        crashed_at: Op | None = None
+        before = {later[0]: earlier[0] for earlier, later in pairwise(records)} if blind else {}
         for run, following in sorted(runs, key=lambda it: order(_end(got[it[1]][0]))):
             passed = got[following][0]
             is_excused = taking_until is not None and precedes(passed.invoke, taking_until)
+            if crashed_at and (parting := got.get(before.get(run[0][0], -1))):
+                # The poll that took the record before this run may have cut the crashed poll's run in two.
+                is_excused |= precedes(parting[0].invoke, crashed_at)
             if not is_excused and blind and precedes(blind[-1].invoke, _end(passed)):
                 is_excused, crashed = True, blind.pop()
                 if self.compete:
-                    taking_until = max(_end(crashed), _end(passed), key=order)
+                    crashed_at = _end(crashed)
+                    taking_until = max(crashed_at, _end(passed), key=order)
             if is_excused:
                 self._excused += len(run)
                 continue
@@ -139,7 +151,8 @@ class Groups:
     @property
     def summary(self) -> str:
         again = f", {self._again} of them more than once" if self._again else ""
-        return f"; consumer groups got {self._got}{again}" if self._groups else ""
+        how = ", in any order" if self.compete else ""
+        return f"; consumer groups got {self._got}{how}{again}" if self._groups else ""
 
     @property
     def evidence(self) -> dict[str, int]:
@@ -151,7 +164,11 @@ class Groups:
             f"a group never got {count(self._excused, 'record')}, which polls that crashed may have taken; if the"
             ' system delivers such records again, state delivery = "at-least-once"'
         )
-        return [said] if self._excused else []
+        tail = (
+            f"a group never got as far as {count(self._behind, 'record')} that other polls returned, so a skip"
+            " would not show; let the group poll to the end"
+        )
+        return [said] * bool(self._excused) + [tail] * bool(self._behind)
 
 
 def _reordered(who: str, got: dict[int, list[Call]], maybe: set[int]) -> Iterator[Anomaly]:

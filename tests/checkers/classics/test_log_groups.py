@@ -22,7 +22,11 @@ def poll(*offsets, kind="ok", sends=()):
 CRASHED = "txn", [["poll"]], "info", [["poll"]]
 
 
-def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN), **options):
+def kinds(*members, **options):
+    return " ".join(judged(*members, **options).evidence.get("anomalies", ()))
+
+
+def judged(*members, delivery=None, log=range(6), joins=("subscribe", JOIN), arrange=list, **options):
     """Judge a log that new members polled one after another, and that was then read from offset 0."""
     sent = {step[2] for _, asked, *_ in members for step in asked[1:]}
     calls = [(0, "send", [["send", 0, it]], "ok", [["send", 0, [it, it]]]) for it in log if it not in sent]
@@ -31,10 +35,10 @@ def kinds(*members, delivery=None, log=range(6), joins=("subscribe", JOIN), **op
     calls += [(0, "assign", {"0": 0}, "ok", {"0": 0}), (0, *poll(*log))]
     ops = [(p, *op) for p, f, asked, kind, done in calls for op in (("invoke", f, asked), (kind, f, done))]
     verdict = judge(
-        History([Op(at, at, *op) for at, op in enumerate(ops)]), "log", delivery=delivery, **options
+        History([Op(at, at, *op) for at, op in enumerate(arrange(ops))]), "log", delivery=delivery, **options
     )
     assert verdict.valid in ("yes", "no"), verdict
-    return " ".join(verdict.evidence.get("anomalies", ()))
+    return verdict
 
 
 @pytest.mark.parametrize(
@@ -74,6 +78,33 @@ def test_competing_members_need_no_order_but_every_record(members, unsaid, at_le
     deliveries = None, "at-least-once", "at-most-once", "exactly-once"
     found = [kinds(*members, delivery=it, competing_consumers=True) for it in deliveries]
     assert found == [unsaid, at_least, at_most, exactly]
+
+
+def test_competing_members_that_name_no_group_are_one():
+    options = {"joins": ("subscribe", [0]), "competing_consumers": True}
+    assert kinds(poll(0, 2), poll(3), **options) == "group-skipped"
+    assert kinds(poll(0, 2), poll(1, 3), **options) == ""
+
+
+def test_a_group_that_stops_before_the_end_gets_a_warning():
+    assert "never got as far as 3 records" in judged(poll(0, 1, 2)).warnings[0]
+    assert (
+        "never got as far as 6 records"
+        in judged(poll(), joins=("subscribe", JOIN | {"keys": [0]})).warnings[0]
+    )
+    assert not judged(poll(), joins=("subscribe", JOIN | {"keys": [1]})).warnings
+    assert not judged(poll(*range(6))).warnings
+
+
+@pytest.mark.parametrize(("later", "found"), [((3, 4, 5), ""), ((3, 5), "group-skipped")])
+def test_a_concurrent_poll_may_part_what_a_crashed_one_took(later, found):
+    def crash_after_the_next_poll(ops):
+        at = next(at for at, op in enumerate(ops) if op[1] == "info")
+        ops.insert(at + 4, ops.pop(at))
+        return ops
+
+    members = CRASHED, poll(1), poll(*later)
+    assert kinds(*members, arrange=crash_after_the_next_poll, competing_consumers=True) == found
 
 
 def test_only_members_that_compete_may_leave_gaps():
