@@ -80,9 +80,13 @@ class Statement:
         """Tell whether it is known to wait for row locks. What a function or a procedure does is not known."""
         if not self.name.startswith("SELECT "):
             return self.name.partition(" ")[0] in _CHANGE_ROWS
+        return self.is_locking_read and not _DOES_NOT_WAIT.search(" ".join(self.words))
+
+    @property
+    def is_locking_read(self) -> bool:
         phrase = " ".join(self.words)
         first_from = max(phrase.find(" FROM "), 0)
-        return bool(_LOCKING_READ.match(phrase, first_from)) and not _DOES_NOT_WAIT.search(phrase)
+        return self.name.startswith("SELECT ") and bool(_LOCKING_READ.match(phrase, first_from))
 
 
 def statements(text: bytes, dialect: Dialect = POSTGRES) -> list[Statement]:

@@ -92,6 +92,8 @@ DEADLOCKS = {
     "in a pipeline": (NOTE, pipelined("COMMIT", "BEGIN", "SAVEPOINT s", UPDATE, "COMMIT"), "ROLLBACK TO s"),
     "in an implicit transaction": ("SELECT 1", pipelined("COPY (SELECT) TO '/dev/null'", UPDATE)),
     "after a serializable one": ("BEGIN ISOLATION LEVEL SERIALIZABLE; COMMIT", UPDATE),
+    "in the last transaction": ("SELECT 1", f"{NOTE}; COMMIT; BEGIN; {UPDATE}; COMMIT"),
+    "in a serializable one that has written": (NOTE.replace(";", " ISOLATION LEVEL SERIALIZABLE;"), UPDATE),
     "a table's lock": (NOTE, "LOCK t"),
     **{it: (NOTE, READ + it) for it in ("FOR UPDATE", "FOR NO KEY UPDATE", "FOR SHARE", "FOR KEY SHARE")},
 }
@@ -112,17 +114,20 @@ def committed(app, query):
 
 
 SKEW = "BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT sum(v) FROM t; "
+REPEATABLE = SKEW.replace("SERIALIZABLE", "REPEATABLE READ")
 RIVAL = SKEW + "UPDATE t SET v = 0 WHERE id = 2; COMMIT"
 
 
 @pytest.mark.parametrize(
     ("rival", "steps"),
     [
-        ("UPDATE t SET v = 0", (SKEW.replace("SERIALIZABLE", "REPEATABLE READ"), UPDATE, "COMMIT")),
+        ("UPDATE t SET v = 0", (REPEATABLE, UPDATE, "COMMIT")),
+        ("UPDATE t SET v = 0", (REPEATABLE, "INSERT INTO t VALUES (1, 1) ON CONFLICT DO NOTHING")),
+        ("UPDATE t SET v = 0", (REPEATABLE, READ + "FOR UPDATE SKIP LOCKED")),
         (RIVAL, (SKEW, UPDATE, "COMMIT")),
         (RIVAL, (SKEW + UPDATE, "COMMIT")),
     ],
-    ids=["repeatable read", "serializable", "at the commit"],
+    ids=["repeatable read", "upsert", "skip locked", "serializable", "at the commit"],
 )
 def test_a_serialization_failure(app, rival, steps):
     real = outcome(app, committed(app, rival), *steps)
