@@ -16,7 +16,7 @@ from crosswind.nemesis.bursts import PICK, bursts, draw_pick, steps
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Cluster, Evidence, Range, Setting, Step
+from crosswind.nemesis.nemesis import Cluster, Evidence, Facts, Range, Setting, Step
 from crosswind.nemesis.operator.restart import NotRestarted, Restart
 from crosswind.nemesis.targets import POLL_S, choose_nodes
 
@@ -66,7 +66,12 @@ class OwnFault(BaseNemesis):
         chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
-        injected, node = in_force(cluster).injected, chosen.nodes[0]
+        force, node = in_force(cluster), chosen.nodes[0]
+        injected, silenced = force.injected, force.watch()
+        if not self.does.outage and any(_pid(cluster, it) for it in cluster.nodes):
+            watching = asyncio.create_task(_record_stops(cluster, step.number))
+            force.learned.setdefault(OwnFault, {})[step.number] = watching
+            await asyncio.sleep(0)  # its first look imports psutil, which may take as long as a short fault
         injected[step.number] = conclude(chosen.nodes, {}, ["`inject` failed"], "")
         shown = await self._call("inject", cluster, step, node)
         lacking = f"`inject` returned {shown!r}; return what shows its effect, or add a method `proof`"
@@ -76,22 +81,15 @@ class OwnFault(BaseNemesis):
         said = "`proof` was true" if shown is True else str(shown)[:200]
         evidence = conclude(chosen.nodes, {"proof": said}, [] if shown else [lacking], said)
         injected[step.number] = evidence
-        force = in_force(cluster)
-        if self.does.outage:
-            force.begin_span(step.number, chosen.nodes, "down" if self.does.restarts else "paused")
-        elif any(_pid(cluster, node) for node in cluster.nodes):
-            await asyncio.sleep(POLL_S)  # a signal takes a moment
-            force.learned.setdefault(OwnFault, {})[step.number] = _stopped(cluster), force.now_ns()
+        # `restart` has recorded its own span, and its node serves again.
+        if self.does.outage and (nodes := [it for it in chosen.nodes if it not in silenced()]):
+            force.begin_span(step.number, nodes, "down" if self.does.restarts else "paused")
         return evidence
 
     async def heal(self, cluster: CanRunUserCode, step: Step) -> Evidence:
         force = in_force(cluster)
-        stopped, since_ns = force.learned.get(OwnFault, {}).pop(step.number, ({}, 0))
-        if paused := stopped and [
-            node for node, now in _stopped(cluster).items() if now == stopped.get(node)
-        ]:
-            force.begin_span(step.number, paused, "paused", since_ns)
-            force.end_span(step.number)
+        if watching := force.learned.get(OwnFault, {}).pop(step.number, None):
+            watching.cancel()
         begun: Evidence | None = force.injected.pop(step.number, None)
         if begun is None or "heal" not in self._takes:
             return begun or never_injected()
@@ -136,17 +134,34 @@ def _pid(cluster: CanRunUserCode, node: str) -> int | None:
     return getattr(cluster.node(node), "pid", None)
 
 
-def _stopped(cluster: CanRunUserCode) -> dict[str, object]:
-    """Return the local nodes all of whose processes are stopped, each with a value that changes once it runs."""
+async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
+    """Record a span whenever a local node is seen stopped twice, and has not run in between."""
+    force = in_force(cluster)
+    seen: dict[str, tuple[object, Facts]] = {}
+    while True:
+        for node in cluster.nodes:
+            before_ns, switches = force.now_ns(), _stopped(_pid(cluster, node))
+            if switches and node in seen and seen[node][0] == switches:
+                span = seen[node][1]
+                if "until_ns" not in span:
+                    force.spans.append(span)
+                span["until_ns"] = before_ns
+            elif switches:
+                span = {"step": step, "nodes": [node], "state": "paused", "from_ns": force.now_ns()}
+                seen[node] = switches, span
+        await asyncio.sleep(POLL_S)
+
+
+def _stopped(pid: int | None) -> object:
+    """Return None unless a process and its descendants are stopped, and else a value that changes once one runs."""
     import psutil
 
-    stopped: dict[str, object] = {}
-    for node in cluster.nodes:
-        with contextlib.suppress(psutil.Error):
-            tree = [root := psutil.Process(pid), *root.children(True)] if (pid := _pid(cluster, node)) else []
-            if {it.status() for it in tree} == {psutil.STATUS_STOPPED}:
-                stopped[node] = {it.pid: it.num_ctx_switches() for it in tree}
-    return stopped
+    with contextlib.suppress(psutil.Error):
+        if pid and (root := psutil.Process(pid)).status() == psutil.STATUS_STOPPED:
+            tree = [root, *root.children(recursive=True)]
+            if {it.status() for it in tree} <= {psutil.STATUS_STOPPED, psutil.STATUS_ZOMBIE}:
+                return {it.pid: it.num_ctx_switches() for it in tree}
+    return None
 
 
 def _takes(name: str, own: Any, method: str) -> list[str]:

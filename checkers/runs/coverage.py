@@ -80,6 +80,7 @@ def coverage(history: History) -> Verdict:
         warnings=[
             *(no_effect if may_skip else []),
             *untested_actions(faults),
+            *_taken_on_trust(history, faults),
             *unfinished_upgrades(history, faults),
             *failing_while_mixed(history, faults, calls),
             *_unfilled(history),
@@ -112,6 +113,20 @@ def workload_coverage(history: History) -> Verdict:
         warnings=list(_unfilled(history)),
         evidence={"invoked": dict(sorted(invoked.items())), "ok": dict(sorted(ok.items()))},
     )
+
+
+def _taken_on_trust(history: History, faults: list[FaultWindow]) -> Iterator[str]:
+    """Yield a warning for each undeclared fault of a user that was never seen to silence a node."""
+    if "silences" not in history.facts:  # an earlier release has stored the run
+        return
+    steps = {span["step"] for span in history.facts["silences"]}
+    own = [it for it in faults if it.took_effect and it.word in history.facts.get("own_faults", ())]
+    undeclared = {it.word for it in own if "unknown" in it.does.harms}
+    for word in sorted(undeclared - {it.word for it in faults if it.step in steps}):
+        yield (
+            f"only its own proof shows that {word} had an effect; declare its `does`, with outage=True if it"
+            " silences a node, so that the operations can confirm that"
+        )
 
 
 def _unfilled(history: History) -> Iterator[str]:

@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+import time
 
 import pytest
 
@@ -17,7 +18,13 @@ from crosswind.system.loading import word_of
 from tests.required import lacking
 from tests.systems.stores.described import Quorum
 
-SLEEP = "import signal, sys; signal.signal(signal.SIGTERM, lambda *_: sys.exit()); print('asleep'); signal.pause()"
+SLEEP = """
+import os, signal, sys
+os.fork() or os._exit(0)  # a zombie never stops
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+print('asleep')
+signal.pause()
+"""
 
 
 class Sleepers:
@@ -82,11 +89,25 @@ class Reboot:
         return restart(node, kill=True)
 
 
-class Suspend:
-    does = Does({"processes"}, outage=True)
+class DeclaredReboot(Reboot):
+    does = Does({"processes"}, restarts=True, outage=True)
 
+
+class Hiccup:
+    def inject(self, node):
+        Freeze().inject(node)
+        time.sleep(1)
+        Freeze().heal(node)
+        return "it stood still"
+
+
+class Unseen:
     def inject(self, node):
         return "a hypervisor has suspended it"
+
+
+class Suspend(Unseen):
+    does = Does({"processes"}, outage=True)
 
 
 def run(system, fault, runs):
@@ -98,7 +119,9 @@ def run(system, fault, runs):
             raise
         lacking("disk", "a disk that can lose power", error)
     result = run_plan(plan, runs)
-    return result.validity, "; ".join(it.summary for it in result.verdicts if it.valid is not Validity.YES)
+    said = [it.summary for it in result.verdicts if it.valid is not Validity.YES]
+    said += [warning for it in result.verdicts for warning in it.warnings if "own proof" in warning]
+    return result.validity, "; ".join(said)
 
 
 def silencing():
@@ -122,7 +145,9 @@ def test_no_fault_that_silences_nodes_passes(name, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["doze", Freeze, Reboot, pytest.param(Suspend, marks=pytest.mark.long)])
+@pytest.mark.parametrize(
+    "fault", ["doze", Freeze, Reboot, *(pytest.param(it, marks=pytest.mark.long) for it in (Suspend, Hiccup))]
+)
 def test_nor_does_a_copy_of_pause_or_a_fault_of_a_user(fault, tmp_path, monkeypatch):
     monkeypatch.setitem(NEMESES, "doze", Doze())
     validity, why = run(Sleepers(), fault, tmp_path)
@@ -130,7 +155,12 @@ def test_nor_does_a_copy_of_pause_or_a_fault_of_a_user(fault, tmp_path, monkeypa
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("fault", ["doze", Freeze, Reboot])
+def test_a_fault_that_is_neither_seen_nor_declared_gets_a_warning(tmp_path):
+    assert "only its own proof shows that Unseen had an effect" in run(Sleepers(), Unseen, tmp_path)[1]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["doze", Freeze, Reboot, DeclaredReboot, Hiccup])
 def test_a_store_whose_nodes_serve_passes_them(fault, tmp_path, monkeypatch):
     monkeypatch.setitem(NEMESES, "doze", Doze())
     assert run(Quorum, fault, tmp_path) == (Validity.YES, "")
