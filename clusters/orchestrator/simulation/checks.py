@@ -32,10 +32,10 @@ MOST_HELD = 40
 class Checks:
     """The checks of one node. It calls them at its steps; `watching` collects the violations.
 
-    claims.py:   what it says of its log
-    duties.py:   what the node must do by itself
-    handling.py: what a message may change, and what it promises
-    probes.py:   the node's reads, votes and elections
+    log_checks.py: what it says of its log
+    duties.py:     what the node must do by itself
+    handling.py:   what a message may change, and what it promises
+    probes.py:     the node's reads, votes and elections
     """
 
     def __init__(self, node: Watched, watching: Watching, knobs: Knobs) -> None:
