@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.disks.disk import Disk, check
+from crosswind.clusters.disks.tree import Torn
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.host import KILLED, SIGKILL, disk_trouble, reason
@@ -90,7 +91,7 @@ class Disks:
     async def off(self, nodes: Sequence[str]) -> None:
         await self._each(nodes, Disk.off)
 
-    async def on(self, nodes: Sequence[str], torn: int | None) -> Facts:
+    async def on(self, nodes: Sequence[str], torn: Torn) -> Facts:
         lost = await self._each(nodes, lambda disk: disk.on(torn))
         return {
             node: {"lost_bytes": of.bytes, "lost_files": of.files, "lost_entries": of.entries}
@@ -248,7 +249,7 @@ class HasDisks(ABC):
     async def _before_power_off(self, nodes: Sequence[str]) -> None:  # noqa: B027
         """Save what must outlast the power failure. The nodes stand still."""
 
-    async def cut_power(self, nodes: Sequence[str], torn: int | None) -> Facts:
+    async def cut_power(self, nodes: Sequence[str], torn: Torn) -> Facts:
         # A disk that stands still makes nothing durable, and the threads that it holds cannot pause.
         standing = await self.disks.disarm(nodes)
         if others := [node for node in nodes if node not in standing]:
