@@ -293,11 +293,14 @@ class Crashed:
                 if isinstance(change, Resize):
                     _resize(file, change.size_bytes, journaled=journaled)
                 else:
+                    had_bytes = file.size_bytes
                     arrives, is_whole = _write(file, change, state, at)
                     if state.zeros and journaled and _appends(change) and not is_whole:
                         file.size_bytes = max(file.size_bytes, change.size_after)
                         if change.sectors:
                             outcome.zeroed.append(at)
+                    elif not arrives and change.sectors and file.size_bytes > had_bytes:  # Write.size_follows
+                        outcome.zeroed.append(at)
             outcome.arrived += [at] * arrives
             outcome.missing += [at] * (not is_whole)
         return outcome

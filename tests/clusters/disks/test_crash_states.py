@@ -185,6 +185,12 @@ def test_an_append_can_have_its_length_and_zeros_in_its_last_block(tmp_path, had
     assert "ended in zeros" in contents(tree)[b"1" * had + b"2" * kept + bytes(2000)]
 
 
+def test_zeros_within_the_last_block_are_named(tmp_path):
+    tree = following(tmp_path, a=b"1" * 13)
+    write(tree, b"a", 13, b"2" * 14)
+    assert "left only zeros" in contents(tree)[b"1" * 13 + bytes(14)]
+
+
 def test_a_sample_has_zeros_and_a_replay_also_has_the_states_that_they_displace(tmp_path, monkeypatch):
     tree = following(tmp_path, a=b"")
     for number in range(6):
