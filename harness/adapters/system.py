@@ -218,6 +218,8 @@ class Subject(System[Described]):
         for name in plan.faults():
             if name in NEMESES and name not in able:
                 how = " without --network=hosts" * (name in self._nemeses_on(HOSTS))
+                if "elections" in NEMESES[name].needs and not self.description.has_leaders:
+                    how = " without the method `leads`"
                 raise PlanError(
                     f"--nemesis={name} --system={self.word}: not supported{how}; supported: {', '.join(able)}"
                 )
