@@ -135,20 +135,22 @@ def _pid(cluster: CanRunUserCode, node: str) -> int | None:
 
 
 async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
-    """Record a span whenever a local node is seen stopped twice, and has not run in between."""
+    """Record a span whenever the same local nodes are seen stopped twice, and have not run in between."""
     force = in_force(cluster)
-    seen: dict[str, tuple[object, Facts]] = {}
+    seen: dict[str, object] = {}
+    span: Facts = {}
     while True:
-        for node in cluster.nodes:
-            before_ns, switches = force.now_ns(), _stopped(_pid(cluster, node))
-            if switches and node in seen and seen[node][0] == switches:
-                span = seen[node][1]
-                if "until_ns" not in span:
-                    force.spans.append(span)
-                span["until_ns"] = before_ns
-            elif switches:
-                span = {"step": step, "nodes": [node], "state": "paused", "from_ns": force.now_ns()}
-                seen[node] = switches, span
+        before_ns = force.now_ns()
+        stopped = {node: it for node in cluster.nodes if (it := _stopped(_pid(cluster, node)))}
+        if stopped != seen:
+            seen, span = (
+                stopped,
+                {"step": step, "nodes": [*stopped], "state": "paused", "from_ns": force.now_ns()},
+            )
+        elif stopped:
+            if "until_ns" not in span:
+                force.spans.append(span)
+            span["until_ns"] = before_ns
         await asyncio.sleep(POLL_S)
 
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.maintained import broken_actions, untested_actions
-from crosswind.checkers.runs.refuted import refuted
+from crosswind.checkers.runs.refuted import refuted, unconfirmed
 from crosswind.checkers.runs.under_faults import exposed
 from crosswind.checkers.runs.upgrades import failing_while_mixed, unfinished_upgrades, unproven_upgrades
 from crosswind.checkers.shared import workloads_of
@@ -80,7 +80,7 @@ def coverage(history: History) -> Verdict:
         warnings=[
             *(no_effect if may_skip else []),
             *untested_actions(faults),
-            *_taken_on_trust(history, faults),
+            *unconfirmed(history, faults),
             *unfinished_upgrades(history, faults),
             *failing_while_mixed(history, faults, calls),
             *_unfilled(history),
@@ -113,20 +113,6 @@ def workload_coverage(history: History) -> Verdict:
         warnings=list(_unfilled(history)),
         evidence={"invoked": dict(sorted(invoked.items())), "ok": dict(sorted(ok.items()))},
     )
-
-
-def _taken_on_trust(history: History, faults: list[FaultWindow]) -> Iterator[str]:
-    """Yield a warning for each undeclared fault of a user that was never seen to silence a node."""
-    if "silences" not in history.facts:  # an earlier release has stored the run
-        return
-    steps = {span["step"] for span in history.facts["silences"]}
-    own = [it for it in faults if it.took_effect and it.word in history.facts.get("own_faults", ())]
-    undeclared = {it.word for it in own if "unknown" in it.does.harms}
-    for word in sorted(undeclared - {it.word for it in faults if it.step in steps}):
-        yield (
-            f"only its own proof shows that {word} had an effect; declare its `does`, with outage=True if it"
-            " silences a node, so that the operations can confirm that"
-        )
 
 
 def _unfilled(history: History) -> Iterator[str]:

@@ -27,6 +27,27 @@ def refuted(history: History) -> Iterator[str]:
             yield why
 
 
+def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str]:
+    """Yield a warning for each kind of fault that the operations could not have refuted."""
+    facts = history.facts
+    if "system" not in facts or "silences" not in facts:  # earlier releases have stored no spans
+        return
+    words = {it.step: it.word for it in faults if it.took_effect}
+    silencing = {words[span["step"]] for span in facts["silences"] if span["step"] in words}
+    undeclared = {it.word for it in faults if it.took_effect and "unknown" in it.does.harms}
+    for word in sorted(undeclared.intersection(facts.get("own_faults", ())) - silencing):
+        yield (
+            f"only its own proof shows that {word} had an effect; declare its `does`, with outage=True if it"
+            " silences a node, so that the operations can confirm that"
+        )
+    silenced_all = any(set(span["nodes"]) >= set(facts["nodes"]) for span in facts["silences"])
+    if silencing and not silenced_all and not facts.get("clients_stay"):
+        yield (
+            f"it was not checked that {', '.join(sorted(silencing))} hit the process that serves, since clients"
+            " may turn to other nodes than their own; a fault of all nodes at once would show that"
+        )
+
+
 def _released_spans(faults: Sequence[FaultWindow]) -> Iterator[Mapping[str, Any]]:
     """Yield the spans in which nodes were silent, for a run that has not recorded them."""
     for it in faults:

@@ -70,6 +70,14 @@ class Sleepers:
         self.voters.add(node.name)
 
 
+class Roamers(Sleepers):
+    """Its clients look at all nodes, so any of them may have served."""
+
+    def __init__(self):
+        super().__init__()
+        self.Client.__init__ = lambda client, node, nodes: setattr(client, "nodes", [*nodes])
+
+
 class Doze(Pause):
     name = "doze"
     does = UNDECLARED
@@ -82,6 +90,15 @@ class Freeze:
 
     def heal(self, node):
         os.kill(node.pid, signal.SIGCONT)
+
+
+class FreezeAll:
+    def inject(self, nodes):
+        return [Freeze().inject(node) for node in nodes]
+
+    def heal(self, nodes):
+        for node in nodes:
+            Freeze().heal(node)
 
 
 class Reboot:
@@ -120,7 +137,12 @@ def run(system, fault, runs):
         lacking("disk", "a disk that can lose power", error)
     result = run_plan(plan, runs)
     said = [it.summary for it in result.verdicts if it.valid is not Validity.YES]
-    said += [warning for it in result.verdicts for warning in it.warnings if "own proof" in warning]
+    said += [
+        warning
+        for it in result.verdicts
+        for warning in it.warnings
+        if "own proof" in warning or "not checked" in warning
+    ]
     return result.validity, "; ".join(said)
 
 
@@ -152,6 +174,23 @@ def test_nor_does_a_copy_of_pause_or_a_fault_of_a_user(fault, tmp_path, monkeypa
     monkeypatch.setitem(NEMESES, "doze", Doze())
     validity, why = run(Sleepers(), fault, tmp_path)
     assert validity is Validity.VACUOUS and "missed the process that serves" in why
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("fault", "said"),
+    [(Freeze, "not checked that Freeze hit"), (FreezeAll, "missed the process that serves")],
+)
+def test_only_a_fault_of_all_nodes_checks_clients_that_roam(fault, said, tmp_path):
+    assert said in run(Roamers(), fault, tmp_path)[1]
+
+
+def test_a_fault_that_needs_a_leader_names_the_missing_method():
+    class Unled(Sleepers):
+        leads = None
+
+    with pytest.raises(PlanError, match="not supported without the method `leads`"):
+        Plan("set", ("rotate",), 1, system=word_of(Unled()), network="proxies")
 
 
 @pytest.mark.long
