@@ -240,7 +240,7 @@ def _facts(request: _Request) -> Facts:
         "source": request.tap.link[0],
         "target": request.tap.link[1],
         "protocol": exchange.protocol,
-        "label": name,
+        "label": exchange.title,
         "outcome": exchange.outcome or "",
         "state": request.state,
         "is_step": request.is_step,

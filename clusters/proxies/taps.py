@@ -116,7 +116,12 @@ class Trap:
         if self.polls and self.is_due and self.polls.is_repeat(entry):
             self._repeats.add((entry["number"], entry["side"]))
 
+    def sees(self, piece: Piece) -> Piece:
+        """Return the piece, or its turn if the trap is aimed at turns."""
+        return piece.turn if piece.turn and self.at in ("turn", "turn -> reply") else piece
+
     def strikes(self, link: Pair, piece: Piece) -> bool:
+        piece = self.sees(piece)
         message = piece.exchange.number, piece.side
         if link not in self.links or not self.is_due or message in self._repeats:
             return False
@@ -184,6 +189,7 @@ class Taps:
         self.asked: dict[str, Exchange] = {}
         self.gate: Holder | None = None
         self.logged = 0
+        self._plain: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
     def tap(self, link: Pair, reset: Callable[[], None], wire: Wire) -> Tap:
@@ -225,14 +231,20 @@ class Taps:
 
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
         """Return the trap that strikes after a message that gets no reply, if any. Only then is that moment logged."""
-        sent = replace(piece, data=b"", side="reply", label=f"{piece.label}{SENT}", error=None)
+        sent = replace(piece, data=b"", side="reply", label=f"{piece.label}{SENT}", error=None, turn=None)
         if trap := self._spring(link, sent):
             self.note(link, sent, "sent")
             self._log[-1]["fault"] = trap.kind
         return trap
 
     def _spring(self, link: Pair, piece: Piece) -> Trap | None:
-        number = next((number for number, trap in self.armed.items() if trap.strikes(link, piece)), None)
+        # An exact aim without an operation fits all operations, unless some exchanges have just that label.
+        able = (
+            (number, trap)
+            for number, trap in self.armed.items()
+            if not (trap.exact and piece.exchange.operation and (link, trap.at) in self._plain)
+        )
+        number = next((number for number, trap in able if trap.strikes(link, piece)), None)
         if number is None:
             return None
         trap = self.armed.pop(number)
@@ -240,12 +252,15 @@ class Taps:
         if trap.kind in KILLS:
             self._kill(link[KILLS[trap.kind]])
         error = piece.error.name if piece.error and trap.kind == "error-reply" else ""
-        trap.hit.set_result({"label": piece.label, "source": link[0], "target": link[1], "error": error})
+        label = trap.sees(piece).label
+        trap.hit.set_result({"label": label, "source": link[0], "target": link[1], "error": error})
         return trap
 
     def note(self, link: Pair, piece: Piece, side: str) -> None:
         """Log a piece."""
         exchange = piece.exchange
+        if not exchange.operation and len(self._plain) < KEPT:
+            self._plain.add((link, piece.label))
         has_passed = not piece.error and (exchange.refusal if side == "request" else exchange.failure)
         self._log.append(
             {
@@ -264,6 +279,7 @@ class Taps:
                 "one_way": exchange.one_way or not exchange.request,
                 "error": piece.error.name if piece.error else "",
                 "problem": _IN_PARTS if has_passed else exchange.problem,
+                "note": exchange.note,
             }
         )
         self.logged += 1
@@ -283,6 +299,8 @@ class Tap:
         self._waiting: dict[Side, deque[Piece]] = {"request": deque(), "reply": deque()}
         # The bytes at the head of each direction that is held.
         self._held: dict[Side, bytes] = {}
+        # The start of a request that waits for its name.
+        self._buffered: Piece | None = None
         self._silencer: Trap | None = None
         self._late: _LateReply | None = None
         self._after_reply: Fate | None = None
@@ -316,7 +334,7 @@ class Tap:
                 return b"", fate
         if self._watcher is None:
             return data, None
-        pieces = self._watcher.sent(data) if side == "request" else self._watcher.replied(data)
+        pieces = self._buffer(self._watcher.sent(data)) if side == "request" else self._watcher.replied(data)
         self._waiting[side] += pieces
         for exchange in (it.exchange for it in pieces if it.names):
             self.asked = exchange if side == "request" else self.asked
@@ -325,6 +343,16 @@ class Tap:
         if gate := self._gate:
             gate.arrive(self, pieces)
         return (b"", "hold") if side in self._held else self._drain(side)
+
+    def _buffer(self, pieces: list[Piece]) -> list[Piece]:
+        """Keep back the start of a buffered request, and return it in one piece with the bytes that name it."""
+        if pieces and (start := self._buffered):
+            first, self._buffered = pieces[0], None
+            is_same = first.exchange is start.exchange
+            pieces[:1] = [replace(first, data=start.data + first.data)] if is_same else [start, first]
+        if pieces and pieces[-1].exchange.is_buffered and not pieces[-1].label:
+            self._buffered = pieces.pop()
+        return pieces
 
     def let_go(self, side: Side) -> None:
         """End the hold on one direction."""
@@ -427,7 +455,7 @@ class _LateReply:
 
     def __init__(self, taps: Taps, trap: Trap, link: Pair, reply: Piece, let_go: Callable[[], None]) -> None:
         self._taps, self._trap, self._link, self._let_go = taps, trap, link, let_go
-        self._name = reply.exchange.name
+        self._name = reply.exchange.title
         self._timer = asyncio.get_running_loop().call_later(trap.late_s, self.deliver)
         trap.is_silent, trap.release = True, self.deliver
         taps.listeners.append(self._hear)

@@ -38,6 +38,7 @@ class Seen:
     one_way: whether it is a request that gets no reply, or a message that the server pushed
     error: the passing error that `error-reply` can give here. problem: why the traffic has no names, or no error
     then_idle: whether this is a reply after which the connection stayed open, with no request in flight
+    note: what a Redis script does, if its text has passed a proxy
     """
 
     index: int
@@ -56,6 +57,7 @@ class Seen:
     error: str = ""
     problem: str = ""
     then_idle: bool = False
+    note: str = ""
 
 
 @dataclass(frozen=True, slots=True)

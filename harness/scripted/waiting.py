@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 import time
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 from typing import Any
 
 from crosswind.clusters.user.clients.client import describe
@@ -30,6 +32,9 @@ class Waiting:
         self._check, self._limit_s, self._session, self._stays = check, limit_s, session, stays
         self._began_s = self._asked_s = self._looked_s = time.monotonic()
         self._excused_s = 0.0
+        # The caller of `eventually`. It is noted now, since an async check runs on another stack.
+        caller = sys._getframe(2)
+        self._place = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
 
     def run(self) -> Any:
         """Return the check's last answer; for an async check, a coroutine that does."""
@@ -94,7 +99,9 @@ class Waiting:
                 f"not true for {self._limit_s:g} s: after {max(0, passed_s):.2f} s the check {said}"
             )
             if self._stays
-            else NotInTime(f"not within {self._limit_s:g} s: the check still {said}")
+            else NotInTime(
+                f"not within {self._limit_s:g} s: the check still {said} (eventually at {self._place})"
+            )
         )
         if self._session:
             self._session.explain(failure)

@@ -30,6 +30,7 @@ _AFTER_CHECKS = (
 THEN = "; then "
 # How long a regular exchange may stay away after a fault.
 RECOVER_S = 10.0
+_MOST_SHOWN = 5
 
 
 class Outcome(StrEnum):
@@ -138,6 +139,8 @@ class Message:
     problem: str = ""
     # Whether it is a reply after which the connection stayed open, with no request in flight.
     then_idle: bool = False
+    # What a Redis script does, if its text has passed a proxy.
+    note: str = ""
 
 
 @dataclass(slots=True)
@@ -232,6 +235,18 @@ class Exploration:
     # Whether CROSSWIND_TRIAL named one order.
     is_replay: bool = False
 
+    def __repr__(self) -> str:
+        """Return the verdict, the first failures and the report's path. The fields would fill many screens."""
+        from crosswind.reports.exploration.text import headline, line  # that module imports this one
+
+        failed = [self.baseline] if self.baseline.error else self.having(Outcome.FAIL, Outcome.FLAKY)
+        lines = [headline(self), *(line(it)[:300] for it in failed[:_MOST_SHOWN])]
+        if len(failed) > _MOST_SHOWN:
+            lines.append(f"and {len(failed) - _MOST_SHOWN} more")
+        if self.report:
+            lines.append(f"Report: {self.report}")
+        return "\n".join(lines)
+
     @property
     def unit(self) -> str:
         return "disk call" if self.on_disk else "exchange"
@@ -247,6 +262,7 @@ class Exploration:
 
     def record(self, trial: Trial, index: int | None = None) -> None:
         """Add a trial, or replace the one at this index, and enter its outcome in the account."""
+        trial.notes += sorted({it.note for it in trial.messages if it.fault and it.note} - {*trial.notes})
         if index is None:
             self.trials.append(trial)
         else:

@@ -166,8 +166,9 @@ def test_settle_waits_for_a_kill_that_only_the_caller_has_noticed(app, monkeypat
 def test_checks(app):
     answers = iter([None, "0", "7"])
     assert app.eventually(lambda: int(next(answers))) == 7
-    with pytest.raises(crosswind.NotInTime, match=r"not within 0.05 s: the check still returns \[\]"):
+    with pytest.raises(crosswind.NotInTime, match=r"not within 0.05 s: the check still returns \[\]") as late:
         app.eventually(list, within_s=0.05)
+    assert str(late.value).endswith(f"(eventually at test_faults.py:{late.tb.tb_lineno})")
     assert app.stays(lambda: 1, for_s=0.05) == 1
     with pytest.raises(AssertionError, match="not true for 30 s"):
         app.stays(iter([1, 1, 0]).__next__, for_s=30)

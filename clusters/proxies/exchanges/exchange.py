@@ -57,19 +57,31 @@ class Exchange:
     # The sides that have had a piece, and those that have had one with a label.
     begun: tuple[Side, ...] = field(default=(), repr=False)
     named: tuple[Side, ...] = field(default=(), repr=False)
+    # What tells exchanges of one name apart, such as a GraphQL operation. A fault's aim may leave it out.
+    operation: str = ""
+    # Words that help a reader, but may differ from cluster to cluster. They are no part of the label.
+    note: str = ""
+    # Whether the request's bytes wait in the proxy until it has a name, so that a fault can strike before all of them.
+    is_buffered: bool = False
+
+    @property
+    def title(self) -> str:
+        """Return the name with the operation, such as "POST /graphql (mutation Pay)"."""
+        return f"{self.name} ({self.operation})" if self.operation else f"{self.name or ''}"
 
     def label(self, side: Side) -> str | None:
         """Return "GET" for a request, "GET -> empty" for a reply, or None if too little has arrived."""
         if side == "request":
-            return f"{self.name}" if self.name else None
+            return self.title if self.name else None
         if not (self.name and self.outcome):
             return None
-        return f"{self.name} -> {'error' if self.refused else self.outcome}"
+        return f"{self.title} -> {'error' if self.refused else self.outcome}"
 
     def check(self) -> None:
         """Raise TypeError or AttributeError if a parser has set a field that the log could not hold."""
         flags = (self.routine, self.deferred, self.harmless, self.one_way)
-        texts = (self.protocol, self.problem, *(it.name for it in (self.refusal, self.failure) if it))
+        errors = (it.name for it in (self.refusal, self.failure) if it)
+        texts = (self.protocol, self.problem, self.note, *errors)
         if {*map(type, flags)} - {bool, int, type(None)} or {*map(type, texts)} != {str}:
             raise TypeError
 
@@ -99,15 +111,20 @@ class Piece:
     error: PassingError | None = field(default=None, repr=False)
     # What the parser's own passing error needs to know to rewrite this piece.
     detail: object = field(default=None, repr=False)
+    # The chunk that starts with this piece, as a turn. Only protocols with `Parser.was_turns` have it.
+    turn: Piece | None = field(default=None, repr=False)
 
     def matches(self, at: str, exact: bool = False) -> bool:
         """Tell whether a fault aimed at this text hits the piece."""
-        if self.label is None or exact:
-            return self.label == at
+        if self.label is None:
+            return False
         exchange = self.exchange
+        labels = self.label, self.label.replace(f" ({exchange.operation})", "")
+        if exact:
+            return at in labels
         if not at:
             return not exchange.routine
-        if at in self.label:
+        if any(at in label for label in labels):
             return True
         text = at.encode()
         return not exchange.deferred and (text in exchange.request or text in exchange.reply)

@@ -1,4 +1,4 @@
-"""HTTP/1.0 and 1.1, read by h11. A message has its label as soon as its headers are complete."""
+"""HTTP/1.0 and 1.1, read by h11. A message has its label with its headers; a POST of JSON, with its body."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from http import HTTPMethod, HTTPStatus
 
 import h11
 
+from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Side
 from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
@@ -55,15 +56,36 @@ class Http(Parser):
         return may_be_http(first) and (b" " in first or None)
 
     def requests(self, stream: Stream) -> Parsing[None]:
+        # The name of a request that waits for its body, and that body so far.
+        waiting, body = "", bytearray()
+
         def name(event: object) -> None:
+            nonlocal waiting
+            exchange = stream.exchange
             if isinstance(event, h11.Request):
-                method = event.method[:20]
-                stream.exchange.name = f"{method.decode()} {route(event.target.decode('latin-1'))}"
+                method, target, headers = (
+                    event.method[:20],
+                    event.target.decode("latin-1"),
+                    dict(event.headers),
+                )
+                exchange.operation = operations.in_head(target, headers)
+                waiting = f"{method.decode()} {route(target)}"
+                exchange.is_buffered = (
+                    method == b"POST"
+                    and not exchange.operation
+                    and operations.may_be_in_body(target, headers)
+                )
                 if not self._in_flight:
-                    stream.exchange.refusal = _gateway_error(
-                        HTTPStatus.SERVICE_UNAVAILABLE, method == b"HEAD"
-                    )
-                self._in_flight.add(stream.exchange, method)
+                    exchange.refusal = _gateway_error(HTTPStatus.SERVICE_UNAVAILABLE, method == b"HEAD")
+                self._in_flight.add(exchange, method)
+            elif waiting and isinstance(event, h11.Data):
+                body.extend(event.data)
+            if waiting and exchange.is_buffered:
+                if not isinstance(event, h11.EndOfMessage) and len(body) <= operations.BODY_BYTES:
+                    return
+                exchange.operation = operations.in_body(bytes(body))
+                body.clear()
+            exchange.name, waiting = waiting or exchange.name, ""
 
         while True:
             yield from stream.begin("http")
@@ -112,6 +134,7 @@ def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object]
             reader.receive_data(data)
         elif isinstance(event, h11.EndOfMessage):
             stream.skip(len(data) - len(reader.trailing_data[0]))
+            on_event(event)
             return
         elif event is h11.PAUSED:  # a tunnel
             raise Unreadable

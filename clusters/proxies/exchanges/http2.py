@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from crosswind.clusters.proxies import http2 as framing
+from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side
 from crosswind.clusters.proxies.exchanges.http1 import route
 from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
@@ -159,6 +160,7 @@ class Http2(Parser):
                 exchange.refusal = _GatewayError("UNAVAILABLE", _UNAVAILABLE, self._gateway)
         else:
             exchange.name = f"{method.decode()} {route(path)}".strip()
+            exchange.operation = operations.in_head(path, headers)
         exchange.routine = exchange.name.startswith(_ROUTINE)
         self._calls.add(
             number, exchange, {"request": _Messages(has_ended=unit.ends_stream), "reply": _Messages()}

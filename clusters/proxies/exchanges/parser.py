@@ -18,6 +18,8 @@ class Parser(ABC):
 
     # {a module that the parser imports when it is made: how to install it}
     requires: Mapping[str, str] = {}
+    # Whether a release knew this protocol only by turns. Trial lines with `turn` then keep their meaning.
+    was_turns = False
 
     @staticmethod
     def recognises(side: Side, first: bytes) -> bool | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 
+from crosswind.clusters.proxies.exchanges import lua
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece, Side, joined
 from crosswind.clusters.proxies.exchanges.parser import Parser
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
@@ -93,6 +94,11 @@ class _Value:
             self.words.append(word)
 
     @property
+    def is_at_script(self) -> bool:
+        """Tell whether the next word is the text of a script."""
+        return self.count < 3 and b" ".join(self.words).upper() in (b"EVAL", b"EVAL_RO", b"SCRIPT LOAD")
+
+    @property
     def outcome(self) -> str:
         if self.kind in b"-!":
             return "error"
@@ -128,6 +134,7 @@ class Redis(Parser):
             value = yield from _read(stream, _Value())
             exchange.name = name = _name(value)
             exchange.routine = name in _ROUTINE
+            _describe_script(exchange, value.words)
             self._in_flight.add(exchange, value.count - 1)
             if name in ("EXEC", "DISCARD", "RESET"):
                 if transaction and name == "EXEC":
@@ -140,6 +147,7 @@ class Redis(Parser):
                 transaction = None
             elif transaction:
                 exchange.name, exchange.routine, exchange.deferred = "queued command", True, True
+                exchange.operation = ""
                 if not _WHILE_LOADING.fullmatch(name):
                     first_refusable = self._chunk if first_refusable < 0 else first_refusable
                     self._offer(stream, _INVALID)
@@ -227,6 +235,20 @@ def _name(value: _Value) -> str:
     return command
 
 
+def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
+    command = words[0].decode().upper()
+    if command == "SCRIPT" and len(words) == 3 and words[1].upper() == b"LOAD":
+        lua.learn(words[2])
+    elif command in _SCRIPTS and len(words) > 2 and words[2].isdigit():
+        keys = lua.key_pattern(words[3 : 3 + int(words[2])])
+        if "SHA" in command:
+            operation, exchange.note = keys, lua.note(words[1])
+        else:
+            operation = lua.learn(words[1]) or keys
+        if (exchange.name or "").split()[-1].encode() not in _VERBS:
+            exchange.operation = operation
+
+
 def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
     """Read one value into the summary."""
     kind = yield from stream.read(1)
@@ -243,7 +265,7 @@ def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
             yield from _read(stream, value, depth + 1)
     elif kind in b"$=!":
         if (size := _size(line)) >= 0:
-            value.add((yield from stream.read(size)))
+            value.add((yield from stream.read(size, lua.SOURCE_BYTES if value.is_at_script else 256)))
             if (yield from stream.read(2)) != b"\r\n":
                 raise Unreadable
     elif kind != b"_":

@@ -68,7 +68,7 @@ class Stream:
             exchange.named += (side,)
             if data and side not in exchange.begun:
                 error = exchange.refusal if side == "request" else exchange.failure
-        if side not in exchange.begun:
+        if side not in exchange.begun and (label or not exchange.is_buffered or side == "reply"):
             exchange.begun += (side,)
         exchange.remember(side, data)
         self._pieces.append(Piece(data, side, exchange, label, names, error, detail))

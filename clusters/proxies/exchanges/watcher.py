@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import traceback
+from dataclasses import replace
 from functools import cache
 from importlib import import_module
 from importlib.util import find_spec
@@ -18,6 +19,7 @@ PARSERS = [
     "resp:Redis",
     "postgres:Postgres",
     "http1:Http",
+    "nats:Nats",
     "mysql:MySQL",
     "amqp:Amqp",
     "http2:Http2",
@@ -42,14 +44,17 @@ class Watcher:
         # What has passed before a parser recognised it.
         self._opening = {self._requests: b"", self._replies: b""}
         self._struck: list[Piece] = []
+        self._by_turns: Watcher | None = None
 
     def sent(self, data: bytes) -> list[Piece]:
         """Cut bytes from the caller into pieces. Joined, the pieces are these bytes."""
-        return self._watch(self._requests, data)
+        pieces = self._watch(self._requests, data)
+        return _with_turn(pieces, self._by_turns.sent(data)) if self._by_turns else pieces
 
     def replied(self, data: bytes) -> list[Piece]:
         """Cut bytes from the server into pieces. Joined, the pieces are these bytes."""
-        return self._watch(self._replies, data)
+        pieces = self._watch(self._replies, data)
+        return _with_turn(pieces, self._by_turns.replied(data)) if self._by_turns else pieces
 
     @property
     def is_within_reply(self) -> bool:
@@ -112,6 +117,7 @@ class Watcher:
             if not _is_installed(module):
                 raise Unreadable(problem=f"names for {self._parser.__name__} need {module}: {remedy}")
         self._use(self._parser())
+        self._by_turns = Watcher(Turns) if self._parser.was_turns else None
         try:
             stream.feed(before)
             next(self._parsing[stream])
@@ -136,6 +142,10 @@ class Watcher:
         at = ([it for it in frames if Path(it.filename).parent != Path(__file__).parent] or frames)[-1]
         place = f"{Path(at.filename).name}:{at.lineno}"
         return Turns("unknown", f"parser {name} raised {type(error).__name__} at {place}")
+
+
+def _with_turn(pieces: list[Piece], turns: list[Piece]) -> list[Piece]:
+    return [replace(pieces[0], turn=turns[0]), *pieces[1:]] if turns else pieces
 
 
 @cache

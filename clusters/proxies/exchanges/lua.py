@@ -1,0 +1,56 @@
+"""Words for a Redis script, which a caller mostly names only by its hash."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+from crosswind.clusters.proxies.exchanges.exchange import joined
+from crosswind.clusters.proxies.exchanges.names import masked
+from crosswind.clusters.proxies.exchanges.stream import store
+
+# How much of a script is read. BullMQ's longest has about 50 KB.
+SOURCE_BYTES = 128 * 1024
+# After its prefix, a key may hold any value, such as a user's name. So only these words are shown.
+_KNOWN = re.compile(
+    r"active|archived|completed|dead|delayed|failed|jobs|leases?|locks?|pending|processed|processing|queues?"
+    r"|reserved|retry|scheduled?|stalled|wait(ing)?"
+)
+_COMMENT = re.compile(rb"\s*(?:#!.*\s*)?--(?:\[=*\[)?[-\s]*([A-Za-z][A-Za-z ,'-]{2,70})(?![A-Za-z])")
+_CALL = re.compile(rb"""(?:\.p?call|\brcall)\(\s*["']([A-Za-z]{2,20})["']""")
+# {a script's hash: what it does}. All connections share it, since a pool sends a script through only one.
+_SUMMARIES: dict[bytes, str] = {}
+
+
+def key_pattern(keys: list[bytes]) -> str:
+    """Return the prefixes of keys and their known last words, such as "asynq: pending, active" or "stock:*"."""
+    words: dict[str, list[str]] = {}
+    for key in keys:
+        *before, last = key.decode("latin-1").split(":")
+        prefix = masked(before[0].strip("{}")) if before else "*"
+        words.setdefault(prefix, []).extend([last] if _KNOWN.fullmatch(last) else [])
+    patterns = []
+    for prefix, known in words.items():
+        listed = ", ".join(dict.fromkeys(known))
+        if prefix != "*":
+            patterns.append(f"{prefix}: {listed}" if listed else f"{prefix}:*")
+        elif listed:
+            patterns.append(listed)
+    return joined(sorted(patterns))
+
+
+def learn(source: bytes) -> str:
+    """Return a script's first comment, or else the commands that it calls, and remember that by its hash."""
+    comment = _COMMENT.match(source)
+    words = (
+        comment[1].decode().strip(" ,-")
+        if comment
+        else joined([*map(bytes.decode, _CALL.findall(source))]).upper()
+    )
+    store(_SUMMARIES, hashlib.sha1(source, usedforsecurity=False).hexdigest().encode(), words)
+    return words
+
+
+def note(sha: bytes) -> str:
+    """Return what a script does, if its text has passed. That depends on the server's cache, so it is no name."""
+    return f"script: {words}" if (words := _SUMMARIES.get(sha)) else ""

@@ -1,0 +1,62 @@
+"""The operation of an HTTP request whose path does not tell it: AWS' JSON APIs, GraphQL and JSON-RPC."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from urllib.parse import parse_qsl
+
+from crosswind.clusters.proxies.exchanges.exchange import joined
+
+# A longer body is not read.
+BODY_BYTES = 256 * 1024
+_TARGET = re.compile(rb"[\w.]+\.([A-Z][A-Za-z0-9]{1,63})")
+_METHOD = re.compile(r"[A-Za-z_$][\w./:-]{0,63}", re.ASCII)
+_NO_CODE = re.compile(r'""".*?"""|"(?:[^"\\]|\\.)*"?|#[^\n]*', re.DOTALL)
+_NAME = r"[A-Za-z_]\w{0,63}"
+_OPERATION = re.compile(rf"(?:^|\}})\s*(query|mutation|subscription)\b\s*({_NAME})?\s*[({{@]", re.ASCII)
+_FIELD = re.compile(rf"\{{\s*(?:{_NAME}\s*:\s*)?({_NAME})", re.ASCII)
+
+
+def in_head(target: str, headers: Mapping[bytes, bytes]) -> str:
+    """Return the operation that a request's headers or query name, if any."""
+    if found := _TARGET.fullmatch(headers.get(b"x-amz-target", b"")):
+        return found[1].decode()
+    path, _, query = target.partition("?")
+    return _of_call(dict(parse_qsl(query))) if "graphql" in path.lower() else ""
+
+
+def may_be_in_body(target: str, headers: Mapping[bytes, bytes]) -> bool:
+    """Tell whether a POST's body may name an operation, and follows without a word from the server."""
+    if b"expect" in headers or not re.search(rb"(?i)json|graphql", headers.get(b"content-type", b"")):
+        return False
+    # A body without a length may be a stream that stays open.
+    return b"content-length" in headers or bool(re.search(r"(?i)graphql|rpc", target))
+
+
+def in_body(body: bytes) -> str:
+    """Return the operations of one call or of a batch, if it is GraphQL or JSON-RPC."""
+    if len(body) > BODY_BYTES:
+        return ""
+    try:
+        calls = json.loads(body)
+    except (ValueError, RecursionError):
+        return _of_call({"query": body.decode("latin-1")}) if body[:1].isalpha() else ""
+    names = (_of_call(it) for it in (calls if isinstance(calls, list) else [calls]) if isinstance(it, dict))
+    return joined(sorted(filter(None, names)))
+
+
+def _of_call(call: Mapping[str, object]) -> str:
+    method, query, chosen = call.get("method"), call.get("query"), call.get("operationName")
+    if isinstance(method, str) and ("jsonrpc" in call or {"id", "params"} <= call.keys()):
+        return method if _METHOD.fullmatch(method) else ""
+    chosen = chosen if isinstance(chosen, str) and re.fullmatch(_NAME, chosen, re.ASCII) else None
+    if not isinstance(query, str):  # a persisted query
+        return chosen if chosen and "extensions" in call else ""
+    code = _NO_CODE.sub("", query).strip()
+    code = "query" + code if code.startswith("{") else code
+    operation = next((it for it in _OPERATION.finditer(code) if chosen in (None, it[2])), None)
+    if not operation or not (field := _FIELD.search(code, operation.end() - 1)):
+        return ""
+    return f"{operation[1]} {operation[2] or field[1]}"
