@@ -62,6 +62,7 @@ class Traffic:
                 it.error,
                 it.problem,
                 it.then_idle,
+                note=it.note and self._hide(it.note),
             )
             for it in records
         ]

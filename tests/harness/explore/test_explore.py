@@ -224,7 +224,8 @@ def test_each_write_is_tried_whatever_it_answers(guard):
         result = crosswind.explore(Store, order, "lose-reply", watch_s=0.01)
         assert result.complete and text.headline(result) == "the scenario survived 3 of 3 faults"
     else:
-        assert outcomes(failure(order)) == ["ok", "FAIL", "ok"]
+        tried = sorted((it.point.label, it.outcome) for it in failure(order).trials)
+        assert tried == [("EVAL (INCR) -> empty", "FAIL"), *[("EVAL (SET) -> empty", "ok")] * 2]
 
 
 @real
