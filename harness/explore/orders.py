@@ -12,12 +12,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from crosswind.harness.scripted.schedule import Choice
+from crosswind.harness.scripted.schedule import MOST_POLLS, POLLING_S, Choice
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Point
 
 FIRST = "the first order"
+NOT_SEEN_TO_GIVE_UP = "was not seen to give up"
 _ALIKE = "an equal function starts there in another order"
 # How often steps are released at once.
 SAMPLES = 30
@@ -25,10 +26,8 @@ _SAMPLED = (
     "a statement that reads and writes is not atomic, and whether two overlap is up to the server;"
     f" releasing them at once {SAMPLES} times is only a sample"
 )
-# Of a retry with up to this many further tries, the others go on after each. Of a longer one, only after the last.
-_FEW_POLLS = 10
-# A poll that was cut off after fewer requests than this may well have a limit.
-_MANY_POLLS = 25
+# Of a retry with up to so many further requests, the others go on after each. Of a longer one, before the last few.
+_FEW_POLLS, _LAST_POLLS = 10, 3
 # The ranks of orders with a mark. Those without one have 0 to 3 for each switch.
 _RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4}
 # The server, the table or key (None: any), and whether the step writes it.
@@ -130,14 +129,14 @@ class Orders:
             heapq.heappush(self._queue, order)
 
     def _note_endless(self, choice: Choice) -> None:
+        """Enter a poll that was cut off. From outside, one without a limit looks like one whose limit is far."""
         if choice.poll:
             self._endless.add(choice.poll[1:])
-        said = f"{choice.actor} still repeated {choice.label} after {len(choice.polls)} more requests"
-        if len(choice.polls) < _MANY_POLLS:
-            said, effect = f"{said}, so it was not seen to give up; shorten its pauses", Effect.INCOMPLETE
-        else:
-            said, effect = f"{said}, and was taken never to give up", Effect.NONE
-        self._account.leave_out(BLIND_SPOTS, said, said, effect)
+        said = (
+            f"{choice.actor} still repeated {choice.label} after {MOST_POLLS} requests or {POLLING_S:g} s,"
+            f" and {NOT_SEEN_TO_GIVE_UP}; give its retries a lower limit"
+        )
+        self._account.leave_out(BLIND_SPOTS, said, said)
 
     def _branch(self, order: Order, choices: Sequence[Choice]) -> None:
         seen, accesses = [(it.turn, it.label) for it in choices], [*map(_accesses, choices)]
@@ -178,14 +177,18 @@ class Orders:
     ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
         """Yield the other ways to take a step: the mark, the switches it costs, the steps before, and the last turn."""
         choice = choices[at]
-        for count in range(len(choice.polls) - 1 if len(choice.polls) <= _FEW_POLLS else 0):
+        counts = range(len(choice.polls) - 1)
+        is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied
+        for count in counts[-_LAST_POLLS:] if is_long_retry else counts:
             polls = [(choice.actor, label) for label in choice.polls[:count]]
             yield TO_ITS_END, 0, [*seen[:at], *polls], choice.actor
         if choice.mark or not choice.is_request:
             return
         if choice.request and choice.request.may_be_slow:
             yield SLOW, choice.switches + 1, seen[:at], choice.actor + SLOW
-        if not self.fault and at + 1 < len(choices) and _may_overlap(choice, other := choices[at + 1]):
+        # The step at which each other actor is held. It may come much later in this order.
+        held = {it.actor: it for it in reversed(choices[at + 1 :])}
+        for other in (it for it in held.values() if not self.fault and _may_overlap(choice, it)):
             pair = frozenset((it.actor, it.label, _nth_write(choices, it)) for it in (choice, other))
             if pair not in self._paired:
                 self._paired.add(pair)

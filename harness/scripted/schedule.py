@@ -24,7 +24,7 @@ PATIENCE_S, BUSY_S = 0.25, 10.0
 # How long other threads may run, when every actor has its next step.
 RESTLESS_S = 2.0
 MOST_STEPS = 2_000
-# How long a poll may go on alone before it counts as endless. Common leases and timeouts are longer.
+# How long a poll may go on alone before it is cut off. Common leases and timeouts are longer.
 MOST_POLLS, POLLING_S = 200, 4.0
 NAMES = string.ascii_uppercase
 _LOOK_S = 0.01
@@ -40,6 +40,7 @@ class Choice:
     alike: those left out of `ready`, since an equal function has not started either
     poll: the actor that moved last, its code and its request, if it lets the others go first since it polls
     polls: with the mark TO_ITS_END, the labels of the steps that this turn took. is_endless: whether it was cut off
+    is_varied: whether most of those steps differed, as in a throttled import and unlike in a retry
     """
 
     actor: str
@@ -52,6 +53,7 @@ class Choice:
     poll: tuple[str, str, str] | None = None
     polls: list[str] = field(default_factory=list)
     is_endless: bool = False
+    is_varied: bool = False
 
     @property
     def turn(self) -> str:
@@ -273,6 +275,7 @@ class Schedule:
         # In a long loop, only some requests look like polls. The others are known since they came before.
         turn = itertools.takewhile(lambda it: it.actor == choice.actor, reversed(self._taken))
         counts = Counter(it.kind for it in turn if it.kind not in self._job_polls)
+        contents: set[int] = set()
         while not self.is_stopped and (request := self._next(choice.actor)):
             if counts[request.kind] < 2 and not self._retries(choice.actor):
                 return
@@ -280,6 +283,8 @@ class Schedule:
                 choice.is_endless = True
                 return
             choice.polls.append(self._enter(choice.actor, request).label)
+            contents.add(request.facts["content"])
+            choice.is_varied = 2 * len(contents) > len(choice.polls)
             self._take(request)
 
     def _start(self, actor: str) -> None:

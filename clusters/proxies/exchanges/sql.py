@@ -54,6 +54,13 @@ _BEFORE_BRACKET = re.compile(
     r"[(]|SELECT|DISTINCT|FROM|JOIN|ON|USING|WHERE|AND|OR|NOT|IN|ANY|ALL|EXISTS|AS|BY|OVER|CAST|EXTRACT|COALESCE"
     r"|COUNT|MIN|MAX|SUM|AVG|NOW|LOWER|UPPER"
 )
+# A word before a bracket, unless it names a table. And further such words that read no table.
+_CALLED = re.compile(rb"(?<!INTO )(?<!AS )(?<![\w.])[A-Z_][\w.]*(?=\()", re.IGNORECASE)
+_READS_NO_TABLE = re.compile(
+    r"(PG|CURRENT|JSONB?|TO|GEN|ARRAY|STRING|DATE|MAKE)_.*|\w+_(TIMESTAMP|LOCK)|(NEXT|CURR|SET|LAST)VAL|SET_CONFIG"
+    r"|VALUES?|CONFLICT|ROW|UNNEST|GENERATE_SERIES|(VAR)?CHAR|NUMERIC|DECIMAL|TIMESTAMP(TZ)?|GREATEST|LEAST|NULLIF"
+    r"|IF(NULL)?|CONCAT|LENGTH|TRIM|ROUND|ABS|MD5|HASHTEXT|UUID|RAND(OM)?|SLEEP|LAST_INSERT_ID|VERSION|DATABASE"
+)
 _BEFORE_TABLE = {
     "INSERT": "INTO",
     "MERGE": "INTO",
@@ -105,6 +112,12 @@ def statement_names(text: bytes, dialect: Dialect = POSTGRES) -> list[str]:
 def may_deadlock(names: list[str], text: bytes) -> bool:
     """Tell whether one of the named statements of a query waits for rows, so that a deadlock may abort it."""
     return any(it.name in names and it.waits_for_rows for it in statements(text))
+
+
+def calls_own_function(request: bytes) -> bool:
+    """Tell whether a request seems to call a function that is not built in, and so may read and write any table."""
+    called = (it.decode().upper() for it in _CALLED.findall(request))
+    return not all(_BEFORE_BRACKET.fullmatch(it) or _READS_NO_TABLE.fullmatch(it) for it in called)
 
 
 def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:

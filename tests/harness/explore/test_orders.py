@@ -7,8 +7,9 @@ from random import Random
 
 import pytest
 
+from crosswind.clusters.proxies.exchanges.sql import calls_own_function
 from crosswind.harness.explore.orders import Orders
-from crosswind.harness.scripted.schedule import NAMES, Schedule, Stage, Trace
+from crosswind.harness.scripted.schedule import NAMES, Choice, Schedule, Stage, Trace
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order
 from crosswind.reports.exploration.result import ORDERS
@@ -178,3 +179,42 @@ def test_a_mark_belongs_to_the_last_step_of_a_turn():
     turns = ["A", "A~", "A", "w-1*", "B&", "A"]
     assert spell_order(turns) == "A:2~ A:1 w-1:1* B:1& A:1"
     assert parse_order(spell_order(turns)) == turns
+
+
+def test_a_statement_is_released_at_once_also_if_its_actor_has_further_steps():
+    class Sql(Simulated):
+        def go_on(self, place):
+            super().go_on(place)
+            for facts in self.held.values():
+                facts |= {"autocommits": True, "is_compound": facts["writes"]}
+
+    gate, trace, orders = Sql([[(0, True), (1, False)]] * 2), Trace(), Orders(1, Account())
+    Schedule(Stage(gate.advance, gate.start, bool, [0, 1], {}, (), str), deque(), trace).run()
+    orders.tried(orders.take(), trace.choices)
+    assert "A:1& B:1" in [str(orders.take()) for _ in range(len(orders))]
+
+
+@pytest.mark.parametrize(("is_varied", "stops"), [(False, range(17, 20)), (True, range(1, 20))])
+def test_the_others_go_on_before_the_last_tries_and_within_a_row_of_different_requests(is_varied, stops):
+    orders = Orders(0, Account())
+    orders.tried(orders.take(), [Choice("A", (), "", mark="*", polls=["SET"] * 20, is_varied=is_varied)])
+    assert [str(orders.take()) for _ in range(len(orders))] == [f"A:{it}" for it in stops]
+
+
+def test_a_poll_that_was_cut_off_is_a_gap():
+    orders = Orders(1, account := Account())
+    orders.tried(orders.take(), [Choice("A", (), "", "SET", mark="*", polls=["SET"] * 200, is_endless=True)])
+    assert not account.complete and "give its retries a lower limit" in account.gaps()[0]
+
+
+@pytest.mark.parametrize(
+    ("text", "is_own"),
+    [
+        (b"SELECT shop.redeem($1)", True),
+        (b"insert into bills values (1, next_number())", True),
+        (b"INSERT INTO shop.bills(id, at) VALUES(nextval('s'), now()) ON CONFLICT(id) DO NOTHING", False),
+        (b"SELECT pg_advisory_lock(hashtext($1::varchar(9))), count(*) FROM bills", False),
+    ],
+)
+def test_only_a_function_of_the_user_may_read_and_write(text, is_own):
+    assert calls_own_function(text) is is_own

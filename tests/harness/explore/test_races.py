@@ -276,6 +276,7 @@ def test_a_deadlock_is_a_finding_unless_it_is_retried(request, server, how):
         assert (result.validity, result.complete) == (Validity.YES, True)
 
 
+@pytest.mark.filterwarnings("ignore::crosswind.IncompleteExploration")
 @pytest.mark.parametrize("lock", ["checked", long("nx"), "list"])
 def test_locks_in_redis(servers, lock):
     def scenario(app, key):
@@ -304,7 +305,8 @@ def test_locks_in_redis(servers, lock):
         assert result.failures[0].switches == 2
         assert len(result.trials) <= 30
     else:
-        assert (result.validity, result.complete) == (Validity.YES, True)
+        assert (result.validity, result.complete) == (Validity.YES, lock == "list")
+        assert all("not seen to give up" in it for it in result.gaps)
 
 
 @pytest.mark.long
@@ -527,7 +529,7 @@ def test_a_write_that_answers_zero_wakes_a_worker_that_polls(servers, fields):
     assert bool(result.failures) == (fields[0] == "state")
 
 
-@pytest.mark.parametrize(("tries", "flaw"), [(30, "goes on"), long(5, "last try"), long(5, "")])
+@pytest.mark.parametrize(("tries", "flaw"), [(30, "goes on"), long(5, "last try"), long(20, "last try"), long(5, ""), long(20, "")])
 def test_a_bounded_retry_runs_to_its_end(servers, tries, flaw):
     def scenario(app, key):
         def locked():
