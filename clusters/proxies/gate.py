@@ -213,13 +213,11 @@ def _autocommits(exchange: Exchange) -> bool:
 
 
 def _reads_too(exchange: Exchange) -> bool:
-    """Tell whether SQL may write what depends on rows that it does not lock: it has a query, or several statements."""
+    """Tell whether a write may depend on rows that it does not lock: by a query, a function or several statements."""
     name = exchange.name or ""
-    if name.startswith("SELECT") and ", " not in name:
-        # Without its FOR UPDATE, a query locks rows only if it calls a user's function.
-        return sql.may_deadlock([name], re.sub(rb"(?i)\bFOR\b", b"", exchange.request))
-    is_several = ", " in name or name.startswith(("MERGE", "CALL", "DO"))
-    return is_several or _READS_ROWS.search(exchange.request) is not None
+    if ", " in name or name.startswith(("MERGE", "CALL", "DO")) or sql.calls_own_function(exchange.request):
+        return True
+    return not name.startswith("SELECT") and _READS_ROWS.search(exchange.request) is not None
 
 
 def _facts(request: _Request) -> Facts:

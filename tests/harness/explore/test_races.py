@@ -529,7 +529,9 @@ def test_a_write_that_answers_zero_wakes_a_worker_that_polls(servers, fields):
     assert bool(result.failures) == (fields[0] == "state")
 
 
-@pytest.mark.parametrize(("tries", "flaw"), [(30, "goes on"), long(5, "last try"), long(20, "last try"), long(5, ""), long(20, "")])
+@pytest.mark.parametrize(
+    ("tries", "flaw"), [(30, "goes on"), long(5, "last try"), long(20, "last try"), long(5, ""), long(20, "")]
+)
 def test_a_bounded_retry_runs_to_its_end(servers, tries, flaw):
     def scenario(app, key):
         def locked():
