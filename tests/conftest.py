@@ -11,6 +11,7 @@ from crosswind.checkers.linear import search
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.orchestrator.docker import DockerCluster
+from crosswind.harness.defaults import SESSION
 from tests.required import lacking
 
 # Read before the tests are collected: importing the benchmarks sets both to 0.
@@ -32,6 +33,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Tests marked `docker` are skipped where they cannot run, or fail where they must. Those marked
     `docker(images=False)` do not need the images of `make build`."""
+    SESSION.pop("fail_fast", None)  # our tests expect whole explorations, also under -x
     choose_kernels(item)
     marker = item.get_closest_marker("docker")
     if marker is not None and (missing := missing_docker(**marker.kwargs)) is not None:

@@ -10,11 +10,11 @@ import shlex
 import sys
 import time
 import warnings
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.proxies.link_names import parse_links
@@ -28,13 +28,15 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.disk.command import Command
 from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
 from crosswind.harness.explore.explorer import Explorer
+from crosswind.harness.explore.jobs import count_jobs
 from crosswind.harness.explore.points import AT_DISK, Selection, fault_names
 from crosswind.harness.explore.progress import Progress
 from crosswind.harness.explore.races import OrderedScenario, RaceExplorer
 from crosswind.harness.explore.runner import Runner
 from crosswind.harness.explore.scenario import Scenario
 from crosswind.harness.explore.spelling import spell
-from crosswind.harness.scripted import App, start
+from crosswind.harness.explore.stopping import AT_CTRL_C, Limits, Stopped, note_stop
+from crosswind.harness.scripted import App, Crashed, NoEffect, start
 from crosswind.harness.scripted.clusters import links_to_decrypt, system_of
 from crosswind.reports.exploration.order import RACE
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
@@ -80,6 +82,9 @@ def explore(
     recover_s: float = RECOVER_S,
     decrypt: str | Sequence[str] = (),
     switches: int = 2,
+    fail_fast: bool | None = None,
+    time_limit_s: float | None = None,
+    jobs: int | Literal["auto"] = 1,
 ) -> Exploration:
     """Run a scenario without faults, then with each fault at each exchange.
 
@@ -107,6 +112,9 @@ def explore(
     late_s:     how long late-reply waits for the caller to give up; at most half of timeout_s
     recover_s:  how long a regular exchange may stay away after a fault
     crash_states: how many states of one power failure to try; by default 200, or 30 for servers
+    fail_fast:  end at the first confirmed failure; by default, if pytest runs with -x
+    time_limit_s: end the whole search after this time; a pass is then incomplete
+    jobs:       how many clusters try faults at exchanges at once, each in a fork of this process; or "auto"
     """
     __tracebackhide__ = True
     on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
@@ -115,6 +123,7 @@ def explore(
     is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
     try:
         _check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
+        limits = _limits(fail_fast, time_limit_s)
         if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
             raise PlanError(f"depth={depth!r}: expected 1, or without `check` 2")
         if is_race and (on_disk or depth != 1):
@@ -122,6 +131,7 @@ def explore(
         chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
         run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = _local(system), _links(allow_gaps)
+        job_count, why_one = count_jobs(jobs), _why_one_job(described, on_disk or is_race)
         if decrypt and on_disk:
             raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
@@ -134,7 +144,7 @@ def explore(
             disks = subjects(system, seed, network, timeout_s)
             search = _at_disk_calls(disks, run, crash_states, watch_s, hide)
         else:
-            search = _at_exchanges(runner, depth, budget_s)
+            search = _at_exchanges(runner, depth, budget_s, 1 if why_one else job_count)
     except PlanError as error:
         raise error.with_traceback(None) from None
     learn(described)
@@ -153,26 +163,77 @@ def explore(
         late_s=late_s,
         switches=switches if is_race else None,
     )
+    if why_one and job_count > 1:
+        print(f"jobs={jobs!r} has no effect: {why_one}")
+    with (
+        _reporting(result, hide),
+        closing(Progress(result, limits)) as progress,
+        closing(run),
+        closing(runner),
+    ):
+        _search_within(limits, partial(search, result, progress, chosen), result, progress, runner)
+    return _announce(result, hide(summary(result)))
+
+
+def _search_within(
+    limits: Limits, search: Callable[[], None], result: Exploration, progress: Progress, runner: Runner
+) -> None:
+    """Run a search. If a limit or Ctrl-C ends it, enter what it has left. Only Ctrl-C is raised again."""
+    try:
+        with limits.interrupting():
+            search()
+    except KeyboardInterrupt as stop:
+        result.finished = isinstance(stop, Stopped)
+        note_stop(result, str(stop) if result.finished else AT_CTRL_C)
+        progress.record_suspects()
+        with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
+            runner.close()
+        if not result.finished:
+            raise
+
+
+@contextmanager
+def _reporting(result: Exploration, hide: Callable[[str], str]) -> Iterator[None]:
+    """Write the report however the block ends. After Ctrl-C, print the summary too."""
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     try:
-        with closing(Progress(result)) as progress, closing(run), closing(runner):
-            search(result, progress, chosen)
+        yield
     except NotDecrypted as error:
         raise error.with_traceback(None) from None
     finally:
         result.seconds = time.monotonic() - began_s
-        if result.finished or result.trials or result.baseline.error:
+        if result.finished or result.stopped or result.trials or result.baseline.error:
             try:
                 result.report = write_report(result, parent)
             except OSError as error:
                 print(f"The report could not be written: {error}", file=sys.stderr)
-    return _announce(result, hide(summary(result)))
+        if result.stopped == AT_CTRL_C:
+            print(said := hide(summary(result)), flush=True)
+            if "test" in SESSION:
+                SESSION["interrupted"] = said
 
 
-def _at_exchanges(runner: Runner, depth: int, budget_s: float | None) -> _Search:
+def _limits(fail_fast: object, time_limit_s: float | None) -> Limits:
+    """Return the limits of a search. Raises PlanError."""
+    if time_limit_s is not None:
+        _check_times(None, time_limit_s=time_limit_s)
+    if fail_fast not in (None, True, False):
+        raise PlanError(f"fail_fast={fail_fast!r}: expected True or False")
+    return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s)
+
+
+def _why_one_job(system: Any, is_other_search: bool) -> str:
+    """Return why the trials cannot run side by side, if they cannot."""
+    if is_other_search:
+        return "races and disk calls are explored by one job"
+    external = ", ".join(Description.of(system).external)
+    return f"all clusters would share the External server {external}" if external else ""
+
+
+def _at_exchanges(runner: Runner, depth: int, budget_s: float | None, jobs: int) -> _Search:
     """Return the search that tries each fault at each exchange."""
     pairs_s = (budget_s or 300.0) if depth == 2 else None
-    return lambda result, progress, chosen: Explorer(runner, result, progress, pairs_s).explore(chosen)
+    return lambda result, progress, chosen: Explorer(runner, result, progress, pairs_s, jobs).explore(chosen)
 
 
 def _of_races(

@@ -9,11 +9,16 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Collection, Iterator
+from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 
+from crosswind.harness.explore.attempt import Attempt, attempt
+from crosswind.harness.explore.jobs import Jobs
 from crosswind.harness.explore.later import LaterExchanges
 from crosswind.harness.explore.points import Name, Selection, name_of
+from crosswind.harness.explore.priority import likely_first
 from crosswind.harness.explore.progress import Progress
 from crosswind.harness.explore.recovery import Call, added_by_recovery, after_the_fault, calls_in
 from crosswind.harness.explore.runner import FailsWithoutFault, Runner
@@ -21,6 +26,7 @@ from crosswind.harness.explore.survey import note_strangers, survey
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (
     AT_TIMERS,
+    BLIND_SPOTS,
     FAULTS,
     PAIRS,
     Exploration,
@@ -30,6 +36,8 @@ from crosswind.reports.exploration.result import (
     Trial,
 )
 
+# How often a confirmation is tried until the machine does not stall.
+_CONFIRMATIONS = 3
 _NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
 _AT_A_TIMER = (
     "it hit after the checks, at an exchange that does no work or at a timer that another trial checked"
@@ -37,39 +45,63 @@ _AT_A_TIMER = (
 
 
 class Explorer:
-    """budget_s: for how long second faults are tried. None: not at all"""
+    """budget_s: for how long second faults are tried. None: not at all. jobs: how many clusters run trials"""
 
     def __init__(
-        self, runner: Runner, result: Exploration, progress: Progress, budget_s: float | None = None
+        self,
+        runner: Runner,
+        result: Exploration,
+        progress: Progress,
+        budget_s: float | None = None,
+        jobs: int = 1,
     ) -> None:
         self._runner, self._result, self._progress, self._budget_s = runner, result, progress, budget_s
+        self._jobs, self._job_count = Jobs(runner), jobs
         self._usual: list[list[Message]] = []
+        # The place of each point in the plan. The result keeps this order, whichever trial has ended first.
+        self._places: dict[Point | None, int] = {}
+        # The most runs that one job has made.
+        self._runs = 0
         # The calls that every run makes, and those of them that a fresh cluster was seen to keep making.
         self._regular: set[Call] = set()
         self._lasting: set[Call] = set()
         # The names that belong to no run, each with whether it does no work, as an idle poll or a health check.
         self._timers: dict[Name, bool] = {}
-        # The faults that have hit a name before the scenario's checks.
-        self._checked: set[tuple[str, Name]] = set()
+        # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
+        self._absent: set[str] = set()
         # For second faults: the run of each fault that has passed.
         self._passed: dict[Point, list[Message]] = {}
 
     def explore(self, selection: Selection) -> None:
         """Fill in the result."""
+        result = self._result
         try:
-            points = self._survey(selection)
-            self._try_all(points)
-            while not selection.is_single and (points := self._plan_later(selection)):
-                self._try_all(points)
-            if self._budget_s is not None:
-                self._try_all([*self._pairs(selection)], time.monotonic() + self._budget_s)
+            with closing(self._jobs):
+                self._jobs.start(1 if selection.is_single else self._job_count)
+                self._search(selection)
+                self._jobs.finish()
             self._runner.close()
-            self._note_assumptions()
-            self._result.finished = True
+            result.finished = True
         except FailsWithoutFault as error:
-            self._result.baseline = error.trial
+            result.baseline = error.trial
         finally:
-            note_strangers(self._runner, self._result)
+            result.trials.sort(key=lambda it: self._places[it.point])
+            result.warnings += [f"a job has ended early: {it}" for it in dict.fromkeys(self._jobs.problems)]
+            note_strangers(self._runner, result)
+            self._excuse_timers()
+            if result.trials:
+                self._note_assumptions()
+
+    def _search(self, selection: Selection) -> None:
+        points = self._survey(selection)
+        seen = [it for run in self._usual for it in run]
+        self._try_all(points, likely_first(points, seen, self._timers))
+        while not selection.is_single and (points := self._plan_later(selection)):
+            self._try_all(points, likely_first(points, seen, self._timers))
+        if self._budget_s is not None:
+            self._passed = dict(sorted(self._passed.items(), key=lambda it: self._places[it[0]]))
+            pairs = [*self._pairs(selection)]
+            self._try_all(pairs, pairs, time.monotonic() + self._budget_s)
 
     def _survey(self, selection: Selection) -> list[Point]:
         runner, result = self._runner, self._result
@@ -100,86 +132,145 @@ class Explorer:
         for messages in (added, others):
             yield from selection.pairs(messages, self._runner.immortal(), self._result.account)
 
-    def _try_all(self, points: Collection[Point], until_s: float = math.inf) -> None:
-        self._progress.total += len(points)
-        # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
-        absent: set[str] = set()
-        for point in points:
-            if time.monotonic() >= until_s:
-                self._result.account.leave_out(PAIRS, point, f"budget_s={self._budget_s:g} was used up")
-                continue
-            trial = Trial(point, Outcome.NOT_HIT) if point.exchange in absent else self._try(point)
-            if point.later and trial.outcome is Outcome.NOT_HIT:
-                absent.add(point.exchange)
-            self._record(point, trial)
+    def _try_all(
+        self, planned: Sequence[Point], in_order: Sequence[Point], until_s: float = math.inf
+    ) -> None:
+        """Try the points. Jobs make first attempts; what needs a second one gets it here, once they all rest."""
+        self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
+        self._progress.total += len(planned)
+        jobs, waiting, unsettled = self._jobs, deque(in_order), deque[tuple[Point, Attempt | None]]()
+        while waiting or unsettled or jobs.are_busy:
+            if unsettled and not jobs.are_busy:
+                self._try(*unsettled.popleft())
+            elif unsettled or not waiting or (jobs.are_busy and not jobs.has_room):
+                self._progress.doing(
+                    "waiting for the other jobs" if unsettled else "trying faults side by side"
+                )
+                for point, made in jobs.collect():
+                    if made and not _needs_another(point, made):
+                        self._record(point, made)
+                        continue
+                    if made and made.trial.outcome is Outcome.FAIL and not made.doubt:
+                        self._progress.suspect(made.trial)
+                    unsettled.append((point, made))
+            elif time.monotonic() >= until_s:
+                reason = f"budget_s={self._budget_s:g} was used up"
+                self._result.account.leave_out(PAIRS, waiting.popleft(), reason)
+            elif jobs.has_room and waiting[0].exchange not in self._absent:
+                self._progress.doing(str(waiting[0]))
+                jobs.begin(waiting.popleft(), self._regular)
+            else:
+                self._try(waiting.popleft())
 
-    def _try(self, point: Point) -> Trial:
-        """Try a fault. If it fails, or misses an exchange that it should meet, try it on a fresh cluster."""
-        runner = self._runner
+    def _try(self, point: Point, made: Attempt | None = None) -> None:
+        """Try a fault, unless a job has. If it fails, or misses an exchange that it should meet, try it again."""
         self._progress.doing(str(point))
-        was_hit, trial = runner.was_hit, self._run(point)
-        if trial.outcome is Outcome.NOT_HIT and (point.regular or point.later) and was_hit:
-            runner.close()
-            was_hit, trial = False, self._run(point)
-        if trial.outcome is not Outcome.FAIL:
-            return trial
-        self._progress.doing(f"confirming {point}")
-        again = self._run(point)
-        if again.outcome is Outcome.FAIL and not again.hit:
-            raise FailsWithoutFault(replace(again, point=None))
-        if again.outcome is not Outcome.FAIL and not trial.vanished:
-            trial.outcome = Outcome.FLAKY
-            trial.notes.append(f"did not come back {runner.fresh}: {again.outcome}")
-            trial.notes += (
-                ["earlier faults may have left damage that adds up or shows late"] if was_hit else []
-            )
-            return trial
-        for source, target, label in trial.vanished if again.outcome is not Outcome.FAIL else ():
-            self._result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
-        return again
+        if point.exchange in self._absent and not (made and made.trial.hit):
+            self._result.record(trial := Trial(point, Outcome.NOT_HIT))
+            self._progress.done(trial)
+            return
+        made = self._run(point, made)
+        if made.trial.outcome is Outcome.NOT_HIT and _needs_another(point, made):
+            made = self._run_afresh(point)
+        if made.trial.outcome is Outcome.FAIL:
+            if not made.doubt:
+                self._progress.suspect(made.trial)
+            made = self._confirm(point, made)
+        self._record(point, made)
 
-    def _run(self, point: Point) -> Trial:
-        """Run a trial. A call that it has ended counts only if it goes on without faults."""
-        runner = self._runner
-        trial = runner.trial(point, run_again=True, expected=self._regular)
-        if doubted := {*trial.vanished} - self._lasting:
-            self._lasting |= runner.lasting(doubted)
+    def _confirm(self, point: Point, first: Attempt) -> Attempt:
+        """Repeat a failure on a fresh cluster. Return the attempt that stands for the trial."""
+        trial = first.trial
+        for _ in range(_CONFIRMATIONS):
+            self._progress.doing(f"confirming {point}")
+            again = self._run_afresh(point)
+            if not (is_doubted := bool(again.stall_s) and again.is_late):
+                break
+        if is_doubted:
+            trial.outcome = Outcome.FLAKY
+            trial.notes.append(f"not confirmed, since each repetition missed a deadline {again.doubt}")
+            return first
+        if again.trial.outcome is Outcome.FAIL:
+            if not again.trial.hit:
+                raise FailsWithoutFault(replace(again.trial, point=None))
+            return again
+        if first.doubt:
+            said = f"failed once {first.doubt}, but not when it was repeated: {trial.error}"
+            again.trial.notes.append(said)
+            if not (first.stall_s and first.is_late):  # the machine may be to blame, but nothing shows that
+                self._result.account.leave_out(BLIND_SPOTS, point, said)
+            return again
+        for source, target, label in trial.vanished:
+            self._result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
+        if trial.vanished:
+            return again
+        trial.outcome = Outcome.FLAKY
+        trial.notes.append(f"did not come back {self._runner.fresh}: {again.trial.outcome}")
+        if first.was_hit:
+            trial.notes.append("earlier faults may have left damage that adds up or shows late")
+        return first
+
+    def _run_afresh(self, point: Point) -> Attempt:
+        if self._runner.was_hit:
+            self._runner.close()
+        return self._run(point)
+
+    def _run(self, point: Point, made: Attempt | None = None) -> Attempt:
+        """Run a trial, unless a job has. A call that it has ended counts only if it goes on without faults."""
+        made = made or attempt(self._runner, point, self._regular)
+        if doubted := {*made.trial.vanished} - self._lasting:
+            self._lasting |= self._runner.lasting(doubted)
             self._regular -= doubted - self._lasting
             if not doubted <= self._lasting:
                 return self._run(point)
-        elif trial.outcome is not Outcome.FAIL and not point.then:
-            self._later.note(point)
-        return trial
+        return made
 
-    def _record(self, point: Point, trial: Trial) -> None:
+    def _record(self, point: Point, made: Attempt) -> None:
+        trial, self._runs = made.trial, max(self._runs, made.runs)
         self._result.record(trial)
         self._progress.done(trial)
-        if trial.outcome is not Outcome.OK:
-            return
-        if self._budget_s is not None and not point.then:
-            self._passed[point] = self._runner.faulted
-        last = point.faults[-1]
-        name = (last.source, last.target, *last.message)
-        if not trial.after_checks:
-            self._checked.add((last.fault, name))
-        elif name in self._timers:
-            # A timer belongs to no run, so the checks of the next run judge it too.
-            self._result.account.tried(AT_TIMERS, point)
-            if self._timers[name] or (last.fault, name) in self._checked:
-                self._result.account.leave_out(
-                    PAIRS if point.then else FAULTS, point, _AT_A_TIMER, Effect.NONE
-                )
+        if point.later and trial.outcome is Outcome.NOT_HIT:
+            self._absent.add(point.exchange)
+        if trial.outcome not in (Outcome.FAIL, Outcome.FLAKY) and not point.then:
+            self._later.note(point, made)
+        if trial.outcome is Outcome.OK and self._budget_s is not None and not point.then:
+            self._passed[point] = made.faulted
+
+    def _excuse_timers(self) -> None:
+        """Enter the faults that hit a timer after the checks. The checks of the next run judge them too."""
+        passed = {it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point}
+        checked = {_aim(point) for point, is_late in passed.items() if not is_late}
+        for point in (it for it, is_late in passed.items() if is_late):
+            fault, name = _aim(point)
+            if name in self._timers:
+                self._result.account.tried(AT_TIMERS, point)
+                if self._timers[name] or (fault, name) in checked:
+                    unit = PAIRS if point.then else FAULTS
+                    self._result.account.leave_out(unit, point, _AT_A_TIMER, Effect.NONE)
 
     def _note_assumptions(self) -> None:
         most = (
             "one fault" if self._budget_s is None else "two faults, both in one run and the recovery from it"
         )
+        runs = max(self._runs, self._runner.runs)
         self._result.assume(
             f"a bug needs at most {most}",
             "damage shows in the run with the fault, in the next run, or by the end of a regular exchange",
             "the scenario's checks wait for the work that a fault delays or repeats",
-            f"an exchange does not occur without faults if none of {self._runner.runs} runs had it, or if only a"
+            f"an exchange does not occur without faults if none of {runs} runs had it, or if only a"
             " recovery had it and more runs without a fault did not",
             "a fault at an exchange does the same in every run, and at any time within one",
             "a role's first start needs no fault",
         )
+
+
+def _needs_another(point: Point, made: Attempt) -> bool:
+    """Tell whether an attempt has failed, or has missed an exchange that a cluster of its own might have."""
+    if made.trial.outcome is Outcome.NOT_HIT:
+        return (point.regular or point.later) and (made.was_hit or made.is_crowded)
+    return made.trial.outcome is Outcome.FAIL
+
+
+def _aim(point: Point) -> tuple[str, Name]:
+    last = point.faults[-1]
+    return last.fault, (last.source, last.target, *last.message)

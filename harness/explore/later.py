@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
+from crosswind.harness.explore.attempt import Attempt
 from crosswind.harness.explore.points import Selection, name_of
 from crosswind.harness.explore.recovery import Call, calls_in
 from crosswind.harness.explore.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
@@ -43,15 +44,14 @@ class LaterExchanges:
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
 
-    def note(self, point: Point) -> None:
-        """Take the exchanges of the runner's last trial."""
-        runner = self._runner
-        struck = next((index for index, it in enumerate(runner.faulted) if it.fault), 0)
-        new = calls_in([*runner.faulted[:struck], *runner.messages[len(runner.faulted) :]]) - {*self._most}
+    def note(self, point: Point, made: Attempt) -> None:
+        """Take the exchanges of a trial."""
+        struck = next((index for index, it in enumerate(made.faulted) if it.fault), 0)
+        new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - {*self._most}
         self._unexplained = dict.fromkeys(new, point) | self._unexplained
-        for run, is_next in ((runner.faulted, False), (runner.next_run, True)):
+        for run, is_next in ((made.faulted, False), (made.next_run, True)):
             for call in new | self._unusual(run):
-                self._seen_after.setdefault((call, _counts(run)[call], is_next), max(runner.runs, LATER_RUNS))
+                self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
 
     def plan(self, selection: Selection, result: Exploration) -> list[Point]:
         """Return the points at the exchanges that need no fault to occur. Raises FailsWithoutFault."""

@@ -210,7 +210,7 @@ class Selection:
             return message.problem
         if self._single:
             return f"left out, since {TRIAL_VARIABLE} is set"
-        if not self._wants(str(point)):
+        if not self._wants(point):
             return "left out by `only` or `skip`"
         return f"repeats={self._repeats} limits the trials of one name" * (taken >= self._repeats)
 
@@ -222,11 +222,20 @@ class Selection:
             return "the scenario caused no disk call; the program must keep its files in {directory}, where it starts"
         return f"the scenario caused no exchange; connect to app.address(role), or to {{role}} in a command{ADVERTISE}"
 
-    def _wants(self, line: str) -> bool:
-        def found(pattern: re.Pattern[str]) -> bool:
-            return pattern.pattern in line or bool(pattern.search(line))
+    def _wants(self, point: Point) -> bool:
+        """Tell whether `only` and `skip` let a point through. A second fault must get through by itself, too."""
 
-        return found(self._only) and not (self._skip.pattern and found(self._skip))
+        def found(pattern: re.Pattern[str], line: Point) -> bool:
+            # A pattern need not know the operation that a name has in parentheses.
+            spellings = str(line), re.sub(r" \([^()]*\)", "", str(line))
+            return any(pattern.pattern in it or pattern.search(it) for it in spellings)
+
+        last = point.faults[-1]
+        # The first fault was selected already, so a match in the pair's line counts only if it is about pairs.
+        is_wanted = found(self._only, point if re.search(r"\bthen\b", self._only.pattern) else last)
+        return is_wanted and not (
+            self._skip.pattern and (found(self._skip, point) or found(self._skip, last))
+        )
 
 
 def _moments(fault: str, message: Message) -> list[str]:

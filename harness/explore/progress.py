@@ -8,16 +8,19 @@ import sys
 from typing import TextIO
 
 from crosswind.harness.defaults import SESSION
+from crosswind.harness.explore.stopping import Limits
 from crosswind.harness.status_line import StatusLine
 from crosswind.reports.exploration import text
-from crosswind.reports.exploration.result import Exploration, Trial
+from crosswind.reports.exploration.result import Exploration, Outcome, Point, Trial
 from crosswind.reports.words import visible
 
 
 class Progress:
-    def __init__(self, result: Exploration) -> None:
+    def __init__(self, result: Exploration, limits: Limits | None = None) -> None:
         self.total = 0
-        self._result = result
+        self._result, self._limits = result, limits or Limits(False, None)
+        # The trials that have failed once, until their outcome is known.
+        self._suspects: dict[Point | None, Trial] = {}
         self._terminal: TextIO | None = None
         if "test" in SESSION and not sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
             with contextlib.suppress(OSError):
@@ -28,13 +31,32 @@ class Progress:
         print(f"exploring {result.scenario} on {result.system}, seed {result.seed}", flush=True)
 
     def doing(self, what: str) -> None:
-        """Show what takes time now."""
+        """Show what takes time now. Raises Stopped if the search has reached a limit, so that it does not begin."""
+        self._limits.check(self._result)
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
         self._show(f" {counts if self.total else ''}{visible(what)}")
 
+    def suspect(self, trial: Trial) -> None:
+        """Keep a failure that is about to be confirmed, so that an early end of the search does not lose it."""
+        self._suspects.setdefault(trial.point, trial)
+
     def done(self, trial: Trial) -> None:
-        """Print a trial's line."""
-        print(f"[{self._result.trials.index(trial) + 1}/{self.total}] {text.line(trial)}", flush=True)
+        """Print the line of the trial that was recorded last. A failure shows also while pytest captures that."""
+        self._suspects.pop(trial.point, None)
+        line = f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}"
+        print(line, flush=True)
+        if trial.outcome is Outcome.FAIL and self._has_terminal():
+            self._show("")
+            with contextlib.suppress(OSError):
+                print(f"\n{visible(line)}", file=self._terminal, flush=True)
+
+    def record_suspects(self) -> None:
+        """Record the failures that the search had no time to confirm."""
+        for trial in [it for it in self._suspects.values() if it not in self._result.trials]:
+            trial.outcome = Outcome.FLAKY
+            trial.notes.append(text.UNCONFIRMED)
+            self._result.record(trial)
+            self.done(trial)
 
     def close(self) -> None:
         self._show("")
@@ -44,5 +66,10 @@ class Progress:
 
     def _show(self, line: str) -> None:
         with contextlib.suppress(OSError):
-            if self._terminal is not None and os.tcgetpgrp(self._terminal.fileno()) == os.getpgrp():
+            if self._has_terminal():
                 self._status.show(line)
+
+    def _has_terminal(self) -> bool:
+        with contextlib.suppress(OSError):
+            return self._terminal is not None and os.tcgetpgrp(self._terminal.fileno()) == os.getpgrp()
+        return False

@@ -302,6 +302,7 @@ class RaceExplorer:
         """Confirm a failure on a fresh cluster, and record the trial."""
         result = self._result
         if trial.outcome is Outcome.FAIL:
+            self._progress.suspect(trial)
             if (again := self._confirm(trial)).outcome is Outcome.FAIL:
                 drawn = [it for it in reversed(self._passed) if it.steps]
                 trial, result.beside = again, max(drawn, key=lambda it: _shared(it, again), default=None)

@@ -25,12 +25,17 @@ def calls_in(messages: Iterable[Message]) -> set[Call]:
 
 
 def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
-    """Yield the messages that follow a run's fault, each with its number since the fault."""
+    """Yield the messages that follow a run's fault, each with its number since the fault.
+
+    An error that `error-reply` has given is left out: it is ours, and no message of the system.
+    """
+    injected = {it.exchange for it in run if it.fault == "error-reply"}
     struck = next((index for index, message in enumerate(run) if message.fault), len(run))
     nth = Counter[Name]()
     for message in run[struck + 1 :]:
         nth[name_of(message)] += 1
-        yield message, nth[name_of(message)]
+        if message.exchange not in injected:
+            yield message, nth[name_of(message)]
 
 
 def added_by_recovery(

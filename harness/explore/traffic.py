@@ -63,6 +63,7 @@ class Traffic:
                 it.problem,
                 it.then_idle,
                 note=it.note and self._hide(it.note),
+                harmless=it.harmless,
             )
             for it in records
         ]

@@ -87,8 +87,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     SESSION["network"] = networks[-1] or item.config.getini("crosswind_network")
     machines = item.config.getoption("crosswind_ssh", None) or [os.environ.get(variable("ssh"))]
     SESSION["ssh"] = machines[-1] or item.config.getini("crosswind_ssh")
+    SESSION["fail_fast"] = "yes" if item.config.getoption("maxfail", None) == 1 else ""
     try:
         return (yield)
+    except KeyboardInterrupt:
+        # pytest drops what an interrupted test has printed, and with it the summary of an exploration.
+        terminal = item.config.pluginmanager.get_plugin("terminalreporter")
+        if terminal and "interrupted" in SESSION and item.config.getoption("capture", "no") in ("fd", "sys"):
+            terminal.write_line(f"\n{SESSION['interrupted']}")
+        raise
     finally:
         SESSION.clear()
 

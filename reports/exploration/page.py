@@ -11,6 +11,7 @@ from pathlib import Path
 
 from crosswind.reports.exploration import race_text, text
 from crosswind.reports.exploration.diagram import diagram
+from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
 from crosswind.reports.page.template import page_of
 
@@ -25,12 +26,14 @@ def write_report(result: Exploration, parent: Path) -> Path:
     name = re.sub(r"\W+", "-", result.scenario)[:60]
     directory = parent / f"{datetime.now(UTC):%Y%m%dT%H%M%S}-{name}-{uuid.uuid4().hex[:4]}"
     directory.mkdir(parents=True)
-    failed = result.having(Outcome.FAIL, Outcome.FLAKY)
+    groups = grouped_failures(result)
+    failed = [trial for group in groups for trial in group]
     untried = [it for it in result.account if it.tried < it.size and it.unit not in _UNCOUNTED]
     page = page_of(
         "exploration.html",
         result=result,
         failed=failed,
+        groups=groups,
         untried=sorted(untried, key=lambda it: not it.is_gap),
         most=MOST_LISTED,
         uncounted=_UNCOUNTED,

@@ -82,6 +82,11 @@ class Point:
         return "reply" if " -> " in label else "request", label
 
     @property
+    def request(self) -> str:
+        """Return the name of the exchange, without its outcome."""
+        return self.label.partition(" -> ")[0]
+
+    @property
     def before(self) -> bool:
         """Tell whether a fault that usually strikes at the reply strikes at the request."""
         return self.fault in ("close", "crash", "restart", "error-reply") and " -> " not in self.label
@@ -141,6 +146,8 @@ class Message:
     then_idle: bool = False
     # What a Redis script does, if its text has passed a proxy.
     note: str = ""
+    # Whether it is a reply, and the server is known to have changed nothing.
+    harmless: bool = False
 
 
 @dataclass(slots=True)
@@ -234,6 +241,8 @@ class Exploration:
     beside: Trial | None = field(default=None, repr=False)
     # Whether CROSSWIND_TRIAL named one order.
     is_replay: bool = False
+    # Why the search has ended early, if it has. After a limit it counts as finished, and after Ctrl-C it does not.
+    stopped: str = ""
 
     def __repr__(self) -> str:
         """Return the verdict, the first failures and the report's path. The fields would fill many screens."""

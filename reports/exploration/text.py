@@ -8,6 +8,7 @@ import textwrap
 
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import race_text
+from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.order import AT_ONCE, REPLAYS
 from crosswind.reports.exploration.result import (
     AT_TIMERS,
@@ -22,9 +23,14 @@ from crosswind.reports.exploration.result import (
     Trial,
 )
 
+UNCONFIRMED = "the search ended before it was repeated"
+
 
 def headline(result: Exploration) -> str:
     """Return the verdict in one sentence."""
+    flaky = result.having(Outcome.FLAKY)
+    if flaky and not result.failures and all(UNCONFIRMED in it.notes for it in flaky):
+        return f"{len(flaky)} of {len(result.trials)} trials failed, and the search ended before it could confirm that"
     return _of_faults(result) if result.switches is None else race_text.headline(result)
 
 
@@ -67,6 +73,14 @@ def notes(trial: Trial) -> list[str]:
     """Return what a trial's row says besides its point and its error."""
     is_before = trial.point is not None and trial.point.faults[-1].before
     return ["before the request arrives"] * is_before + trial.notes
+
+
+def lines_of(group: list[Trial]) -> list[str]:
+    """Return the row of a group's first failure, and a short one for each other."""
+    return [
+        line(group[0]),
+        *(f"  also  {it.point.fault:12} {it.point.exchange}" for it in group[1:] if it.point),
+    ]
 
 
 def command(result: Exploration, trial: Trial) -> str:
@@ -146,7 +160,7 @@ def _quoted(text: str) -> str:
 def summary(result: Exploration) -> str:
     """Return the verdict, the failures, what was not covered, and what to do next."""
     failed = result.having(Outcome.FAIL, Outcome.FLAKY)
-    lines = [headline(result), *map(line, failed)]
+    lines = [headline(result), *(it for group in grouped_failures(result) for it in lines_of(group))]
     if result.baseline.error:
         lines += [line(result.baseline), f"        {result.baseline.where}"]
     if result.switches is not None:

@@ -14,10 +14,11 @@ def seeds(text):
 parser = argparse.ArgumentParser(prog="python -m tests.truth", description=__doc__)
 parser.add_argument("seeds", nargs="+", type=seeds, help="such as 17 or 0-299")
 parser.add_argument("--processes", type=int, default=3)
+parser.add_argument("--jobs", type=int, default=1, help="of each exploration")
 arguments, comparisons = parser.parse_args(), []
 with shared_servers() as servers:
     for it in compare_seeds(
-        [seed for each in arguments.seeds for seed in each], servers, arguments.processes
+        [seed for each in arguments.seeds for seed in each], servers, arguments.processes, jobs=arguments.jobs
     ):
         comparisons.append(it)
         print(

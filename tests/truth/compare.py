@@ -14,10 +14,8 @@ from random import Random
 
 import crosswind
 from tests.truth import interpreter
-from tests.truth.client import Request
 from tests.truth.programs import FAMILIES, Program, family, generate
-from tests.truth.scenario import Scenario, roles
-from tests.truth.wires import SCHEMA, PostgresWire
+from tests.truth.scenario import Postgres, Scenario, roles
 
 MOST_SHOWN = 4
 
@@ -25,14 +23,8 @@ MOST_SHOWN = 4
 @contextlib.contextmanager
 def shared_servers():
     """Yield {server: its address}."""
-    redis, postgres = crosswind.Redis("--appendonly", "no"), crosswind.Postgres(fsync="off")
-    with crosswind.start(redis=redis, postgres=postgres) as app:
-        addresses = {name: str(app.address(name, direct=True)) for name in app.names}
-        with contextlib.closing(PostgresWire(addresses["postgres"])) as wire:
-            wire.connect()
-            wire.send(Request("hello"))
-            wire.call(SCHEMA)
-        yield addresses
+    with crosswind.start(redis=crosswind.Redis("--appendonly", "no"), postgres=Postgres(fsync="off")) as app:
+        yield {name: str(app.address(name, direct=True)) for name in app.names}
 
 
 @dataclass
@@ -91,7 +83,7 @@ def explored(program, servers, bug=None, **options):
         warnings.catch_warnings(action="ignore", category=crosswind.IncompleteExploration),
     ):
         Path("outcomes").touch()
-        system, alarm = roles(program, servers[program.server]), ""
+        system, alarm = roles(program, servers[program.server], options.get("jobs", 1)), ""
         try:
             result = crosswind.explore(system, scenario, faults, budget_s=600, **options)
         except crosswind.ExplorationFailed as error:

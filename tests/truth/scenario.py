@@ -9,12 +9,27 @@ from pathlib import Path
 
 import crosswind
 from tests.truth.client import Broken, Client, Request, functions, outcome
-from tests.truth.wires import PAUSE_S, WIRES
+from tests.truth.wires import PAUSE_S, SCHEMA, WIRES, PostgresWire
 
 
-def roles(program, address):
-    """Return the system. address: of the shared server, which a program that restarts it cannot use"""
-    system = {"db": crosswind.Redis() if "restart" in program.faults else crosswind.External(address)}
+class Postgres(crosswind.Postgres):
+    """A server that has the programs' tables once it is ready."""
+
+    def ready(self, node):
+        if is_ready := super().ready(node):
+            with contextlib.closing(PostgresWire(f"{node.host}:{node.port}")) as wire:
+                wire.connect()
+                wire.send(Request("hello"))
+                if not wire.call("SELECT tablename FROM pg_tables WHERE tablename = 'cells'"):
+                    wire.call(SCHEMA)
+        return is_ready
+
+
+def roles(program, address, jobs=1):
+    """Return the system. address: of the shared server, which neither several jobs nor a restart can use"""
+    system = {"db": crosswind.External(address)}
+    if "restart" in program.faults or (jobs != 1 and not program.switches):
+        system["db"] = crosswind.Redis() if program.server == "redis" else Postgres(fsync="off")
     if program.trigger:
         is_service = program.trigger == "call"
         trigger, block_s = "{listen}" if is_service else program.trigger, "0" if program.switches else "0.01"

@@ -44,6 +44,13 @@ def test_a_generated_program(servers, seed):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_a_generated_program_with_three_jobs(servers, seed):
+    comparison = compare_seed(seed, servers, jobs=3)
+    assert not comparison.problems, str(comparison)
+
+
+@pytest.mark.long
 def test_300_programs(servers):
     comparisons = list(compare_seeds(range(300), servers, processes=4))
     print(summary(comparisons))

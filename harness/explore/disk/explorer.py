@@ -130,12 +130,14 @@ class DiskExplorer:
         search = Search(point, self.crash_states or self._default_states, self.result.seed)
         trial, crash = self._attempt(point, crash, search)
         while search.left and not trial.error:
+            self.progress.doing(str(point))
             again, crash = self._attempt(point, replace(crash, state=search.left[0]), search)
             if again.outcome is Outcome.NOT_HIT:
                 search.advance(crash)
             else:
                 trial = again
         if trial.outcome is Outcome.FAIL:
+            self.progress.suspect(trial)
             trial = self._confirmed(point, crash, trial)
         search.enter(self.result.account, trial.outcome)
         trial.seconds = time.monotonic() - began_s

@@ -1,0 +1,157 @@
+"""Makes the first attempts at trials on several clusters at once, each in a process of its own.
+
+The processes are forks, since a scenario is often a closure over fixtures. They begin before the first cluster does,
+so they inherit none of its threads and pipes, and nothing that the scenario has opened. They decide nothing: the
+explorer repeats what did not pass on its own cluster, while they rest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import sys
+import threading
+import time
+import warnings
+from collections.abc import Collection
+from multiprocessing.connection import Connection, Pipe, wait
+from typing import NoReturn
+
+from crosswind.clusters.machine import scratch
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.attempt import Attempt, attempt
+from crosswind.harness.explore.recovery import Call
+from crosswind.harness.explore.runner import Runner
+from crosswind.reports.exploration.result import Point
+
+MOST_JOBS, MOST_AUTOMATIC = 32, 8
+# How long a process may take to end its cluster. After that it is killed, and the cluster's supervisor cleans up.
+_END_S = 10.0
+_POLL_S = 0.05
+
+
+def count_jobs(jobs: object) -> int:
+    """Return the number that the argument `jobs` stands for. Raises PlanError."""
+    if jobs == "auto":
+        from crosswind.harness.hunt.capacity import CLUSTER_BYTES, MOST_PER_CORE, read_machine
+
+        machine = read_machine()
+        fitting = min(MOST_PER_CORE * machine.cores, machine.free_bytes / CLUSTER_BYTES - 2)
+        return max(1, min(MOST_AUTOMATIC, int(fitting)))
+    if type(jobs) is not int or not 1 <= jobs <= MOST_JOBS:
+        raise PlanError(f'jobs={jobs!r}: expected "auto" or a whole number from 1 to {MOST_JOBS}')
+    return jobs
+
+
+class Jobs:
+    """The processes of one exploration. One job needs none. problems: why some have ended early"""
+
+    def __init__(self, runner: Runner) -> None:
+        self._runner = runner
+        self._pids: dict[Connection, int] = {}
+        self._idle: list[Connection] = []
+        self._busy: dict[Connection, Point] = {}
+        self.problems: list[str] = []
+
+    def start(self, count: int) -> None:
+        """Start the processes. Each starts its cluster when it gets its first trial."""
+        parent = os.getpid()
+        for _ in range(count if count > 1 else 0):
+            ours, theirs = Pipe()
+            sys.stdout.flush()
+            sys.stderr.flush()
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of other threads
+                pid = os.fork()
+            if not pid:
+                _serve(self._runner, theirs, parent)
+            theirs.close()
+            self._pids[ours] = pid
+            self._idle.append(ours)
+
+    @property
+    def has_room(self) -> bool:
+        return bool(self._idle)
+
+    @property
+    def are_busy(self) -> bool:
+        return bool(self._busy)
+
+    def begin(self, point: Point, expected: Collection[Call]) -> None:
+        """Give a trial to an idle process."""
+        self._busy[pipe := self._idle.pop()] = point
+        with contextlib.suppress(OSError):  # `collect` finds that it has ended
+            pipe.send((self._runner.knowledge, point, expected))
+
+    def collect(self) -> list[tuple[Point, Attempt | None]]:
+        """Wait a moment, and return the attempts that have ended. None: its process could not make it, and has ended"""
+        ready, ended = wait([*self._busy], _POLL_S), list[tuple[Point, Attempt | None]]()
+        for pipe in [it for it in self._busy if it in ready]:
+            try:
+                answer: Attempt | str = pipe.recv()
+            except (EOFError, OSError):
+                answer = "its process has died"
+            if isinstance(answer, Attempt):
+                self._idle.append(pipe)
+                self._runner.strangers |= answer.strangers
+            else:
+                self.problems.append(answer)
+            ended.append((self._busy.pop(pipe), answer if isinstance(answer, Attempt) else None))
+        return ended
+
+    def finish(self) -> None:
+        """Let the idle processes end their clusters in order, which may still show a problem or a stranger."""
+        for pipe in self._idle:
+            with contextlib.suppress(OSError):
+                pipe.send(None)
+        while self._idle:
+            with contextlib.suppress(EOFError, OSError):
+                if isinstance(answer := self._idle.pop().recv(), str):
+                    self.problems.append(answer)
+                else:
+                    self._runner.strangers |= answer
+
+    def close(self) -> None:
+        """End all processes and their clusters."""
+        until_s = time.monotonic() + _END_S
+        for pid in self._pids.values():
+            os.kill(pid, signal.SIGINT)
+        for pipe, pid in self._pids.items():
+            # The pipe ends with the process.
+            with pipe, contextlib.suppress(EOFError, OSError):
+                while pipe.poll(max(0, until_s - time.monotonic())):
+                    pipe.recv_bytes()
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+        if self._pids:
+            scratch.clear()
+        self._pids = {}
+
+
+def _serve(runner: Runner, pipe: Connection, parent: int) -> NoReturn:
+    """Make attempts until the explorer has no more. Never return into the code of the parent."""
+    try:
+        os.setsid()  # Ctrl-C is for the explorer, which passes it on once
+        signal.set_wakeup_fd(-1)
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+        with contextlib.closing(runner):
+            while task := pipe.recv():
+                runner.knowledge, point, expected = task
+                made = attempt(runner, point, expected)
+                made.is_crowded = True
+                pipe.send(made)
+        pipe.send(runner.strangers)
+    except BaseException as error:
+        pipe.send(str(error).partition("\n")[0] or type(error).__name__)
+    finally:
+        with contextlib.suppress(BaseException):
+            sys.stdout.flush()
+        os._exit(0)
+
+
+def _end_with(parent: int) -> None:
+    """Kill this process, and those that the scenario has started, once the explorer has been killed."""
+    while os.getppid() == parent:
+        time.sleep(4 * _POLL_S)
+    os.killpg(0, signal.SIGKILL)

@@ -1,0 +1,72 @@
+"""Ends a search before it has tried everything: at its first failure, or at its time limit."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import signal
+import threading
+import time
+from collections.abc import Iterator
+
+from crosswind.reports.account import NOT_REACHED
+from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration
+
+AT_CTRL_C = "the search was interrupted"
+_AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)"
+
+
+class Stopped(KeyboardInterrupt):
+    """The search has reached a limit. Scenarios, faults and clusters unwind from it as they do from Ctrl-C."""
+
+
+class Limits:
+    """The limits of one search, whose time counts from now."""
+
+    def __init__(self, fail_fast: bool, time_limit_s: float | None) -> None:
+        self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
+        self._until_s = time.monotonic() + (time_limit_s or math.inf)
+
+    def check(self, result: Exploration) -> None:
+        """Raise Stopped if no more work may begin."""
+        if self._fail_fast and result.failures:
+            raise Stopped(_AT_FAILURE)
+        if time.monotonic() >= self._until_s:
+            raise self._time_is_up()
+
+    def _time_is_up(self) -> Stopped:
+        self._until_s = -math.inf
+        return Stopped(f"time_limit_s={self._time_limit_s:g} was used up")
+
+    @contextlib.contextmanager
+    def interrupting(self) -> Iterator[None]:
+        """Raise Stopped within the block at the time limit. Only the main thread can get the signal for that."""
+        if self._time_limit_s is None or threading.current_thread() is not threading.main_thread():
+            yield
+            return
+        is_running = True
+
+        def interrupt(*_: object) -> None:
+            if is_running and self._until_s > -math.inf:
+                raise self._time_is_up()
+
+        before = signal.signal(signal.SIGUSR1, interrupt)
+        left_s = min(self._until_s - time.monotonic(), threading.TIMEOUT_MAX)
+        timer = threading.Timer(left_s, signal.pthread_kill, (threading.get_ident(), signal.SIGUSR1))
+        try:
+            timer.start()
+            yield
+        finally:
+            is_running = False
+            timer.cancel()
+            timer.join()
+            signal.signal(signal.SIGUSR1, before or signal.SIG_DFL)
+
+
+def note_stop(result: Exploration, reason: str) -> None:
+    """Enter in the account why the search has ended, and what it has left."""
+    result.stopped = reason
+    for it in [it for it in result.account if it.reason == NOT_REACHED]:
+        result.account.leave_out(it.unit, it.case, reason, it.effect)
+    # Trials reveal further cases, so the search is incomplete even if it has tried all that it knew of.
+    result.account.leave_out(BLIND_SPOTS, "the cases that further trials would have revealed", reason)
