@@ -124,6 +124,7 @@ MOVED = {
         }.items()
         for old in names.split()
     },
+    "harness.hunt.capacity:CGROUP": "clusters.machine.usage:CGROUP",
     "harness.plugin.live:CLEAR": "harness.status_line:CLEAR",
     "nemesis.disk:*": "nemesis.disk.errors:*",
     "checkers.kernels.compiled:same": "checkers.linear.witness_kernels:same",

@@ -19,6 +19,7 @@ from multiprocessing.connection import Connection, Pipe, wait
 from typing import NoReturn
 
 from crosswind.clusters.machine import scratch
+from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, read_machine
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.attempt import Attempt, attempt
 from crosswind.harness.explore.recovery import Call
@@ -34,8 +35,6 @@ _POLL_S = 0.05
 def count_jobs(jobs: object) -> int:
     """Return the number that the argument `jobs` stands for. Raises PlanError."""
     if jobs == "auto":
-        from crosswind.harness.hunt.capacity import CLUSTER_BYTES, MOST_PER_CORE, read_machine
-
         machine = read_machine()
         fitting = min(MOST_PER_CORE * machine.cores, machine.free_bytes / CLUSTER_BYTES - 2)
         return max(1, min(MOST_AUTOMATIC, int(fitting)))

@@ -7,16 +7,11 @@ on a busy machine is not replaced. Nor is one that has met a stall, for a while.
 
 from __future__ import annotations
 
-import contextlib
 import math
-import os
-import time
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
-from pathlib import Path
 
-import psutil
+from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, Reading, read_machine
 
 # A cluster that has just started shows its needs within this time.
 SETTLE_S = 2.5
@@ -27,44 +22,8 @@ IDLE_CORES, MOMENT_S = 0.25, 1.0
 WINDOW_S, USUAL_S, USUAL_CORES = 12.0, 10.0, 0.5
 # Clusters may fill about this share of the cores. Beyond it, elections and restarts take longer, and fewer faults fit.
 BUSY_SHARE = 0.9
-MOST_PER_CORE = 2
 # After a run that met a stall, the clusters stay fewer for so long.
 BACK_OFF_S = 6.0
-# Free memory must suffice for two more clusters, each at least of this size.
-CLUSTER_BYTES = 400_000_000
-CGROUP = Path("/sys/fs/cgroup")
-
-
-@dataclass(frozen=True, slots=True)
-class Reading:
-    """The machine at one moment. busy_s: the CPU time used so far on the cores that this process may use"""
-
-    at_s: float
-    cores: float
-    busy_s: float
-    free_bytes: float
-
-
-def read_machine(cgroup: Path = CGROUP) -> Reading:
-    """Return a reading within the limits of this process' affinity and of its container."""
-    times = psutil.cpu_times(percpu=True)
-    ours = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else range(len(times))
-    cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in ours] or [times[0]._asdict()]
-    unused = ("idle", "iowait", "guest", "guest_nice")  # a guest's time is also in `user` and `nice`
-    busy_s = sum(spent for cpu in cpus for state, spent in cpu.items() if state not in unused)
-    cores, free_bytes = float(len(cpus)), float(psutil.virtual_memory().available)
-    with contextlib.suppress(OSError, ValueError):  # without a limit, the file says "max"
-        quota, period = map(int, (cgroup / "cpu.max").read_text().split())
-        if quota / period < cores:
-            cores, busy_s = quota / period, _counters(cgroup / "cpu.stat")["usage_usec"] / 1e6
-    with contextlib.suppress(OSError, ValueError):
-        limit, used = (int((cgroup / f"memory.{name}").read_text()) for name in ("max", "current"))
-        free_bytes = min(free_bytes, limit - used + _counters(cgroup / "memory.stat").get("inactive_file", 0))
-    return Reading(time.monotonic(), cores, busy_s, free_bytes)
-
-
-def _counters(file: Path) -> dict[str, int]:
-    return {name: int(value) for name, value in map(str.split, file.read_text().splitlines())}
 
 
 class Capacity:
