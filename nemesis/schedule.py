@@ -238,7 +238,8 @@ def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
     return {
         name: choices.low if isinstance(choices, Range) else choices[0]
         for name, choices in nemesis.options.items()
-        if (name in optional or choices == (False, True)) and not isinstance(choices, Text)
+        if not isinstance(choices, Text)
+        and (name in optional or (not isinstance(choices, Range) and choices[0] is False))
     }
 
 

@@ -358,5 +358,5 @@ def test_a_wrong_link_gives_one_line(decrypt, said):
 
 def test_a_missing_library_gives_one_line(tmp_path, monkeypatch):
     monkeypatch.setattr(decryption, "find_spec", lambda _: None)
-    with pytest.raises(ClusterError, match=r"^decrypt needs trustme: pip install 'crosswind\[tls\]'$"):
+    with pytest.raises(ClusterError, match=r"^decrypt needs trustme: pip install 'trustme>=[\d.]+'$"):
         decryption_of([("w", "db")], tmp_path)
