@@ -159,14 +159,16 @@ class Supervisor(Tapping, ProcessVerbs):
         self.network.skip_delays(skips=True)
         self._gate = self._taps.gate = Gate(self._taps, workers, self._lock_waits, activity)
 
-    async def advance(self, numbers: list[int], keep_reply: bool, wait_s: float) -> dict[str, Any]:
+    async def advance(
+        self, number: int | list[int] | None, keep_reply: bool, wait_s: float
+    ) -> dict[str, Any]:
         """Release steps, or wait up to wait_s for traffic. Then wait a while for everything to come to rest.
 
         Result: {"quiet": whether it has, "steps": as Gate.report, "lifted": whether a fault has ended the holding,
         "armed": whether a fault still waits for its exchange}.
         """
-        for number in numbers:
-            self._gate.release(number, keep_reply=keep_reply)
+        for step in [number] if isinstance(number, int) else number or ():
+            self._gate.release(step, keep_reply=keep_reply)
         is_quiet = await self._gate.rest(wait_s, 0.5)
         steps, taps = self._gate.report(), self._taps
         return {"quiet": is_quiet, "steps": steps, "lifted": taps.gate is None, "armed": bool(taps.armed)}

@@ -42,6 +42,12 @@ class Tapping:
                 del losing[link]
         return facts
 
+    async def lose_replies(self, links: list[list[str]], share: float, wait: bool) -> Facts:
+        return await self.lose_messages(links, "reset", share, wait)
+
+    async def keep_replies(self, links: list[list[str]]) -> Facts:
+        return await self.keep_messages(links, "reset")
+
     def _lost(self, links: list[list[str]], fate: Fate) -> Facts:
         losing, what = self._taps.losing, "lost_replies" if fate == "reset" else "closed_connections"
         return {f"{a}->{b}": {what: losing[a, b, fate].lost} for a, b in links if (a, b, fate) in losing}

@@ -58,11 +58,9 @@ class Traps:
         """Hold each request from now on. The threads of this process count among those that must come to rest."""
         await self._ask("hold_steps", workers=list(workers), servers=dict(servers), pid=os.getpid())
 
-    async def advance(self, numbers: list[int], *, keep_reply: bool, wait_s: float) -> Facts:
-        """Release steps, and return the state of all when nothing moves any more."""
-        return await self._ask(
-            "advance", timeout_s=60.0, numbers=numbers, keep_reply=keep_reply, wait_s=wait_s
-        )
+    async def advance(self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float) -> Facts:
+        """Release a step or several, and return the state of all when nothing moves any more."""
+        return await self._ask("advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s)
 
     async def free_steps(self) -> int:
         """Let all requests pass again. Return the index of the log's next entry."""

@@ -48,13 +48,18 @@ class Request:
         frees = facts["label"].startswith(("COMMIT", "ROLLBACK"))
         return bool(facts["harmless"] or (facts["outcome"] in NOTHING and not frees))
 
+    @property
+    def has_changed(self) -> bool:
+        """Tell whether its answer shows that it changed data or freed locks."""
+        return not self.is_fruitless
+
     def is_news_to(self, actor: str) -> bool:
         """Tell whether an actor's poll may have another answer after it.
 
         A write that answers 0 or nil may have changed data, as HSET does. Only its repeats are taken to have failed,
         since two actors that try for one lock would otherwise wake each other forever.
         """
-        if not self.is_fruitless:
+        if self.has_changed:
             return True
         is_repeat = self.repeats is not None and self.repeats.facts["outcome"] == self.facts["outcome"]
         return not (self.facts["harmless"] or actor == self.actor or is_repeat)

@@ -168,8 +168,8 @@ class InOrder(Block):
         finally:
             self._freed_at = self._session.loop.do(self._traps.free_steps())
 
-    def advance(self, numbers: list[int], keep_reply: bool, wait_s: float) -> Facts:
-        return self._session.loop.do(self._traps.advance(numbers, keep_reply=keep_reply, wait_s=wait_s))
+    def advance(self, number: int | list[int] | None, keep_reply: bool, wait_s: float) -> Facts:
+        return self._session.loop.do(self._traps.advance(number, keep_reply=keep_reply, wait_s=wait_s))
 
 
 def _check(functions: Sequence[object]) -> None:

@@ -48,10 +48,10 @@ def split_turn(turn: str) -> tuple[str, str]:
     return (turn[:-1], turn[-1]) if turn.endswith(MARKS) else (turn, "")
 
 
-def spell_order(turns: Iterable[str]) -> str:
+def spell_order(actors: Iterable[str]) -> str:
     """Return the short form of a row of turns. In "A:2~", the mark belongs to the second step."""
     rows: list[tuple[str, int, str]] = []
-    for actor, mark in map(split_turn, turns):
+    for actor, mark in map(split_turn, actors):
         before = rows.pop()[1] if rows and rows[-1][::2] == (actor, "") else 0
         rows.append((actor, before + 1, mark))
     return " ".join(f"{actor}:{count}{mark}" for actor, count, mark in rows)
