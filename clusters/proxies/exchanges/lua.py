@@ -16,7 +16,7 @@ _KNOWN = re.compile(
     r"active|archived|completed|dead|delayed|failed|jobs|leases?|locks?|pending|processed|processing|queues?"
     r"|reserved|retry|scheduled?|stalled|wait(ing)?"
 )
-_COMMENT = re.compile(rb"\s*(?:#!.*\s*)?--(?:\[=*\[)?[-\s]*([A-Za-z][A-Za-z ,'-]{2,70})(?![A-Za-z])")
+_COMMENT = re.compile(rb"\s*(?:#!.*+\s*+)?--(?:\[=*\[)?[-\s]*([A-Za-z][A-Za-z ,'-]{2,70})(?![A-Za-z])")
 _CALL = re.compile(rb"""(?:\.p?call|\brcall)\(\s*["']([A-Za-z]{2,20})["']""")
 # {a script's hash: what it does}. All connections share it, since a pool sends a script through only one.
 _SUMMARIES: dict[bytes, str] = {}

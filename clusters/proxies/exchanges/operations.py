@@ -15,7 +15,7 @@ _TARGET = re.compile(rb"[\w.]+\.([A-Z][A-Za-z0-9]{1,63})")
 _METHOD = re.compile(r"[A-Za-z_$][\w./:-]{0,63}", re.ASCII)
 _NO_CODE = re.compile(r'""".*?"""|"(?:[^"\\]|\\.)*"?|#[^\n]*', re.DOTALL)
 _NAME = r"[A-Za-z_]\w{0,63}"
-_OPERATION = re.compile(rf"(?:^|\}})\s*(query|mutation|subscription)\b\s*({_NAME})?\s*[({{@]", re.ASCII)
+_OPERATION = re.compile(rf"(?:^|\}})\s*(query|mutation|subscription)\b\s*+({_NAME})?\s*[({{@]", re.ASCII)
 _FIELD = re.compile(rf"\{{\s*(?:{_NAME}\s*:\s*)?({_NAME})", re.ASCII)
 
 
