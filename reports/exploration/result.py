@@ -246,10 +246,13 @@ class Exploration:
 
     def __repr__(self) -> str:
         """Return the verdict, the first failures and the report's path. The fields would fill many screens."""
-        from crosswind.reports.exploration.text import headline, line  # that module imports this one
-
         failed = [self.baseline] if self.baseline.error else self.having(Outcome.FAIL, Outcome.FLAKY)
-        lines = [headline(self), *(line(it)[:300] for it in failed[:_MOST_SHOWN])]
+        verdict = {Validity.YES: "passed", Validity.NO: "failed"}.get(self.validity, self.validity.value)
+        counts = f"{len(self.failures)} of {len(self.trials)} trials failed"
+        lines = [f"{self.scenario}: {verdict}; {counts}" + ("" if self.complete else "; incomplete")]
+        for it in failed[:_MOST_SHOWN]:
+            notes = "".join(f" ({note})" for note in it.notes)
+            lines.append(f"{it.outcome:7} {it.name or 'without any fault'}  [{it.error:.200}]{notes:.200}")
         if len(failed) > _MOST_SHOWN:
             lines.append(f"and {len(failed) - _MOST_SHOWN} more")
         if self.report:

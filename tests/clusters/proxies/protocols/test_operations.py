@@ -79,5 +79,6 @@ def test_a_printed_result_is_short_and_tells_what_a_script_does():
     for nth in range(1, 100):
         result.record(Trial(Point("crash", *LINK, "EVALSHA -> ok", nth), Outcome.FAIL, messages=[struck]))
     lines = str(result).splitlines()
-    assert (lines[0], lines[6:]) == ("99 of 99 faults broke the scenario", ["and 94 more"])
+    assert lines[0] == "order: failed; 99 of 99 trials failed; incomplete"
+    assert lines[6:] == ["and 94 more"]
     assert lines[1].endswith("(script: Reserve)")
