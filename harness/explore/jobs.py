@@ -137,6 +137,8 @@ def _serve(runner: Runner, pipe: Connection, parent: int) -> NoReturn:
         with contextlib.closing(runner):
             while task := pipe.recv():
                 runner.knowledge, point, expected = task
+                if not runner.runs:  # a trial of the first run expects that the roles are known
+                    runner.ensure_cluster()
                 made = attempt(runner, point, expected)
                 made.is_crowded = True
                 pipe.send(made)

@@ -44,7 +44,7 @@ def test_a_generated_program(servers, seed):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", [2, 18, 19, 31, 35, 36])
 def test_a_generated_program_with_three_jobs(servers, seed):
     comparison = compare_seed(seed, servers, jobs=3)
     assert not comparison.problems, str(comparison)

@@ -26,7 +26,7 @@ from crosswind.reports.exploration import text
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.page import write_report
 from crosswind.reports.exploration.result import FAULTS, Exploration, Message, Outcome, Point, Trial
-from tests.harness.explore.test_explore import Store, real, replies, retried, visit
+from tests.harness.explore.test_explore import Store, opens_an_account, real, replies, retried, visit
 from tests.harness.explore.test_explore_faults import explored
 
 
@@ -149,6 +149,13 @@ def test_three_jobs_give_the_result_of_one(tmp_path):
     assert three.complete and len(three.failures) == 1 and not three.warnings
     forks = {int(it.stem) for it in tmp_path.glob("*.pid")} - {os.getpid()}
     assert len(forks) == 3 and not any(map(psutil.pid_exists, forks))
+
+
+@real
+@pytest.mark.long
+def test_a_job_can_begin_with_a_trial_of_the_first_run():
+    result = explored(Store, opens_an_account, "lose-reply", jobs=2)
+    assert [it.point.first_run for it in result.failures] == [True] and not result.warnings
 
 
 @real
