@@ -186,10 +186,11 @@ class Described(ABC):
                 partial(recovered, self.description.recover), lambda: "`recover` does not succeed"
             )
 
-    async def _end_user_code(self) -> None:
-        """Call the system's `close`, if it has one, and nothing of its class afterwards."""
+    async def _end_user_code(self, *, has_run: bool = True) -> None:
+        """Call the system's `close`, if it has one and has run, and nothing of its class afterwards."""
         await self.logs.stop()
-        for close in filter(None, (it.close for it in (self.description, *self.description.parts.values()))):
+        parts = (self.description, *self.description.parts.values()) if has_run else ()
+        for close in filter(None, (it.close for it in parts)):
             with contextlib.suppress(Exception):
                 await self._calls.call(close)
         self._calls.close()

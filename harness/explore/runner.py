@@ -16,6 +16,7 @@ from crosswind.harness.explore.evidence import FAILURES, describe, log_lines
 from crosswind.harness.explore.points import Name, name_of
 from crosswind.harness.explore.recovery import Call, calls_in
 from crosswind.harness.explore.scenario import Scenario
+from crosswind.harness.explore.standby import Standby
 from crosswind.harness.explore.traffic import Traffic
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
@@ -58,7 +59,7 @@ class Runner:
         late_s: float = LATE_S,
         recover_s: float = RECOVER_S,
     ) -> None:
-        self._new_app, self._scenario, self._watch_s = new_app, scenario, watch_s
+        self._standby, self._scenario, self._watch_s = Standby(new_app), scenario, watch_s
         self._late_s, self.recover_s = late_s, recover_s
         self._stack = contextlib.ExitStack()
         self._app: App
@@ -68,6 +69,8 @@ class Runner:
         # The names seen after the scenario had returned, but for idle polls; and when it last returned.
         self._late: set[Name] = set()
         self._returned_s = 0.0
+        # The same names, but also those of first runs. None: no run has been watched yet.
+        self._ever_late: set[Name] | None = None
         self.faulted: list[Message] = []
         self.next_run: list[Message] = []
         self.runs, self.was_hit = 0, False
@@ -81,17 +84,24 @@ class Runner:
     def ensure_cluster(self) -> None:
         """Start a fresh cluster, unless one runs."""
         if not self._running:
-            self.start()
+            self._start_cluster()
+            # Where no watched run had a late exchange, the first run has none to wait for.
+            self._watch(for_late=self._ever_late != set())
 
     def _start_cluster(self) -> None:
-        self.close()
-        self._app = self._stack.enter_context(self._new_app())
+        self.end_cluster()
+        self._app = self._stack.enter_context(self._standby.cluster())
         self._running = True
         self._hide = Secrets(self._app.system).hide
         self._traffic = Traffic(self._app, self._hide, self._labels)
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
 
     def close(self) -> None:
+        """End the cluster, and the start of the next."""
+        with contextlib.closing(self._standby):
+            self.end_cluster()
+
+    def end_cluster(self) -> None:
         if self._running:
             with contextlib.suppress(ClusterError):  # the end of the cluster reports that
                 self._look_for_strangers(closely=False)
@@ -159,16 +169,20 @@ class Runner:
         ):
             time.sleep(CALM_S)
             again += self._traffic.read()
-        self._late -= {name_of(it) for it in again if it.is_repeat}
+        polls = {name_of(it) for it in again if it.is_repeat}
+        self._late -= polls
+        self._ever_late = self._ever_late and self._ever_late - polls
         return again
 
-    def _watch(self) -> Trial:
+    def _watch(self, *, for_late: bool = True) -> Trial:
         """Run the scenario without a fault. Raises FailsWithoutFault."""
         with self._recording(Trial(None)) as trial:
             self._run()
             self._traffic.read()
-            time.sleep(self._watch_s)
-            self._late |= {name_of(it) for it in self._traffic.read() if not it.routine}
+            if for_late:
+                time.sleep(self._watch_s)
+                self._late |= {name_of(it) for it in self._traffic.read() if not it.routine}
+                self._ever_late = self._late.union(self._ever_late or ())
             self._calm()
         if trial.error:
             raise FailsWithoutFault(trial)
@@ -386,7 +400,7 @@ class Runner:
             }
         if trial.outcome is Outcome.FAIL:
             with contextlib.suppress(Crashed):  # the trial has failed already
-                self.close()
+                self.end_cluster()
 
 
 def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from crosswind.clusters.proxies.taps import LATE_S
+from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.base import Described
 from crosswind.harness.arguments import FaultLike, RoleLike, Roles, SystemLike, checks_keywords
 from crosswind.harness.defaults import NODES, seed_of_test
@@ -62,14 +63,17 @@ def start(
             described, seed, nodes, cluster, network=network, disks=disks, store=object_store, decrypt=links
         ),
         disks=disks,
+        given=system,
     )
 
 
 class App:
     """A running system. A name is that of a role or a node; as the end of a link, "client" is the test itself."""
 
-    def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool) -> None:
+    def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool, given: object = None) -> None:
         self.system, self.seed, self._make, self._disks = system, seed, make, disks
+        self._given = given
+        self._early: Session | None = None
         self._started: tuple[Session, Steps] | None = None
         self._together: Together
 
@@ -114,6 +118,13 @@ class App:
     def _new_session(self) -> Session:
         if self._started and self._session.loop.is_open:
             raise PlanError("this system runs already; call crosswind.start again for another")
+        early = self._early
+        try:
+            if early and early.loop.do(early.has_started_early()):
+                self._early = None
+                return early
+        finally:
+            cancel_early_start(self)
         return Session(self.system, self.seed)
 
     async def _start(self, session: Session) -> None:
@@ -361,3 +372,28 @@ class App:
         ) as done:
             pass
         return sum(each.facts["reset_connections"] for each in done.evidence)
+
+
+def start_early(
+    app: App, make_next: Callable[[], App], choose: Callable[[object, Any], list[str]]
+) -> App | None:
+    """Return the successor of a running system, with some roles starting in the background; or None if none can.
+
+    `with` then starts the other roles, or all if this start has failed.
+    choose: returns these roles, from what `start` got and the system that it made of that
+    """
+    if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
+        return None
+    if not (roles := choose(app._given, app.system)):
+        return None
+    successor = make_next()
+    early = successor._early = Session(successor.system, successor.seed)
+    early.loop.do(early.start_early(successor._make, roles))
+    return successor
+
+
+def cancel_early_start(app: App) -> None:
+    """End what `start_early` has started, unless `with` has taken it over."""
+    early, app._early = app._early, None
+    if early:
+        early.loop.close()

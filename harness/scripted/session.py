@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -60,10 +60,31 @@ class Session:
         self._events: list[tuple[float, str]] = []
         self._exits_told = 0
         self._failure: asyncio.Task[ClusterError] | None = None
+        self._early: asyncio.Task[bool] | None = None
         self.loop = Loop(self._stop)
 
+    async def start_early(self, make: Maker, roles: Sequence[str]) -> None:
+        """Begin to start these roles, and return at once."""
+
+        async def started() -> bool:
+            try:
+                self.cluster = make(self.directory)
+                await self.cluster.start_early(roles)
+            except (ClusterError, OSError):
+                return False
+            return True
+
+        self._early = self.loop.spawn(started())
+
+    async def has_started_early(self) -> bool:
+        """Wait for the early start. Return whether it has succeeded, and all its nodes still run."""
+        if self._early is None or not await self._early:
+            return False
+        self.began_s = time.monotonic()
+        return bool(await self.cluster.is_intact())
+
     async def start(self, make: Maker) -> None:
-        self.cluster = make(self.directory)
+        self.cluster = self.cluster or make(self.directory)
         self._injector = Injector((), self.cluster, Recorder(), math.inf, known=self.own_faults)
         self._log_checks = LogChecks(self.cluster)
         await self.cluster.start()

@@ -64,6 +64,7 @@ class SystemCluster(Members, Versions, HasPoints):
         self.decryption = Decryption(decrypt, self.roles, self._data_dir, self._ask)
         self._seed = seed
         self._disks = Disks() if disks else None
+        self._is_early = False  # whether only `start_early` has run
 
     @staticmethod
     def check(system: Any) -> None:
@@ -75,11 +76,27 @@ class SystemCluster(Members, Versions, HasPoints):
 
     # Starting and stopping.
 
+    async def start_early(self, roles: Sequence[str]) -> None:
+        """Start the links and the nodes of these roles, without `prepare`. `start` does the rest."""
+        self._is_early = True
+        await self._open()
+        await self.start_nodes([name for name in self.nodes if self.roles[name] in roles])
+
+    async def is_intact(self) -> bool:
+        """Return whether the supervisor and all nodes that were started still run."""
+        try:
+            await self.hear_exits()
+        except ClusterError:
+            return False
+        return not (self.exits or self.restarts or self._failure.done())
+
     async def start(self) -> None:
         """Returns when every node is ready, one of them leads (if the system has leaders), and `prepare` has
         succeeded. Raises ClusterError, which shows the last lines of a node's log."""
+        is_open, self._is_early = self._is_early, False
         try:
-            await self._open()
+            if not is_open:
+                await self._open()
             async with self.decryption.starting(self._places, self.external):
                 await self._start_roles()
                 await self._until_usable()
@@ -95,7 +112,7 @@ class SystemCluster(Members, Versions, HasPoints):
         for task in self._restarting.values():
             task.cancel()
         if supervision is not None:
-            await self._end_user_code()
+            await self._end_user_code(has_run=not self._is_early)
             await supervision.close()
         if self._disks:
             await self._disks.unmount()

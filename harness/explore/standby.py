@@ -1,0 +1,68 @@
+"""Starts the proxies and the databases of the next cluster while the current one is in use.
+
+None of the user's code runs early. Programs and `prepare` start when the cluster is needed, so they cannot disturb
+the current cluster, and a first run sees them as young as on any other cluster.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import re
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.scripted.app import App, cancel_early_start, start_early
+from crosswind.system.description import Description
+from crosswind.system.servers import MySQL, Postgres, Redis
+
+# A setting with one of these may name a file or an address that two clusters would share.
+_SHARED = re.compile(r"/|port|bind|listen|replicaof|slaveof", re.IGNORECASE)
+
+
+class Standby:
+    """Hands out fresh clusters, and keeps the next one half started where that is safe."""
+
+    def __init__(self, new_app: Callable[[], App]) -> None:
+        self._new_app = new_app
+        self._next: App | None = None
+
+    @contextlib.contextmanager
+    def cluster(self) -> Iterator[App]:
+        """Run a fresh cluster for the time of the block."""
+        app, self._next = self._next or self._new_app(), None
+        with app:
+            with contextlib.suppress(ClusterError, OSError):  # the start that needs it reports that
+                self._next = start_early(app, self._new_app, early_roles)
+            yield app
+
+    def close(self) -> None:
+        app, self._next = self._next, None
+        if app:
+            cancel_early_start(app)
+
+
+def early_roles(given: object, system: object) -> list[str]:
+    """Return the first roles, as far as they can start early. given: what `system` was made from"""
+    said = Description.of(system)
+    classes = [it.kind for it in said.parts.values() if it.source is it.kind]
+    classes += [said.kind] if given is not system and said.kind is not SimpleNamespace else []
+    if said.external or any("__init__" in vars(base) for it in classes for base in it.__mro__[:-1]):
+        return []
+    roles = [*itertools.takewhile(lambda role: _is_plain_server(said.parts[role]), said.parts)]
+    # One early start is always wasted. Redis alone starts too quickly to be worth that.
+    return roles if any(not isinstance(said.parts[it].source, Redis) for it in roles) else []
+
+
+def _is_plain_server(role: Description) -> bool:
+    server = role.source
+    if not isinstance(server, (Postgres, MySQL, Redis)) or role.versions:
+        return False
+    is_ours = all(
+        role.owner(hook) in (Postgres, MySQL, Redis) and not role.is_set_on_object(hook)
+        for hook in ("start", "ready")
+    )
+    return is_ours and not _SHARED.search(
+        repr(server.arguments if isinstance(server, Redis) else server.settings)
+    )
