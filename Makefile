@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-checkers bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-checkers bench-first-failure bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -39,6 +39,9 @@ bench-recall: setup ## hunt known bugs in published versions of etcd, NATS and P
 
 bench-checkers: setup ## measure how fast histories are judged, beside Porcupine (needs Go)
 	$(BIN)/python -m benchmarks.checkers $(BENCH)
+
+bench-first-failure: setup ## time explorations beside an older checkout: BENCH=its path (ten minutes)
+	$(BIN)/python -m benchmarks.first_failure $(BENCH)
 
 bench-sim: setup ## measure how fast the simulator is, every check included
 	$(BIN)/python -m benchmarks.simulator $(BENCH)

@@ -1,0 +1,116 @@
+"""Times `crosswind.explore` here and in an older checkout. Exits with 1 if a bug is missed or a twin fails."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import re
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+# The twins that take longest come last, since the time limit may leave those out.
+PROGRAMS = ("counter", "transfer", "shop", "lock", "queue", "cache", "payments", "outbox")
+FAILURE = re.compile(r"\[\d+/\d+\] +FAIL")
+TRIAL = re.compile(r"^\[(\d+)/\d+\]", re.MULTILINE)
+
+
+def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float | None, str]:
+    """Return the seconds until a bug's first failure or a twin's pass, or None without that; and the output."""
+    with tempfile.TemporaryDirectory() as directory:
+        # Not the repository itself, or the older Python would import this checkout's crosswind.
+        Path(directory, "benchmarks").symlink_to(Path(__file__).resolve().parents[1])
+        command = [str(python), "-m", "benchmarks.first_failure.programs", name, mode]
+        began_s, seconds, said = time.monotonic(), None, ""
+        with subprocess.Popen(
+            command, cwd=directory, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        ) as process:
+            assert process.stdout
+            limit = threading.Timer(until_s - began_s, process.send_signal, [signal.SIGINT])
+            limit.daemon = True
+            limit.start()
+            for line in process.stdout:
+                said += line
+                if mode == "bug" and seconds is None and FAILURE.match(line):
+                    seconds = time.monotonic() - began_s
+                    process.send_signal(signal.SIGINT)
+            limit.cancel()
+    if time.monotonic() > until_s:
+        raise TimeoutError
+    return time.monotonic() - began_s if mode == "twin" and not process.returncode else seconds, said
+
+
+def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: float) -> tuple[str, bool]:
+    """Print a row for each program. Return the cells of their sum, and whether all results were right."""
+    sums, counted, right = [0.0, 0.0], 0, True
+    for name in names:
+        try:
+            results = [explore(python, name, mode, until_s) for python in pythons]
+        except TimeoutError:
+            print(f"{mode:4} {name:9} left out by --time-limit-s", flush=True)
+            continue
+        times, cells = [], []
+        for python, (seconds, said) in zip(pythons, results, strict=True):
+            trials = max(map(int, TRIAL.findall(said)), default=0)
+            if seconds is None:
+                right = False
+                print(f"WRONG RESULT of {name} ({mode}) with {python}:\n{said[-1500:]}", file=sys.stderr)
+            times += [] if seconds is None else [seconds]
+            cells.append(f"{'wrong' if seconds is None else f'{seconds:5.1f} s'} ({trials:2} trials)")
+        print(f"{mode:4} {name:9} older {cells[0]}   this {cells[1]}", flush=True)
+        if len(times) == len(sums):
+            sums, counted = [a + b for a, b in zip(sums, times, strict=True)], counted + 1
+    share = f"{sums[1] / sums[0]:.2f}" if counted else "none"
+    return f"{counted} programs | {sums[0]:.1f} s | {sums[1]:.1f} s | {share}", right
+
+
+def wait_s(python: Path) -> float:
+    """Return the median time from a failed run to the next trial, on a fresh cluster with PostgreSQL."""
+    _, said = explore(python, "transfer", "wait", time.monotonic() + 600)
+    if not (waits := re.findall(r"^waited (\S+)", said, re.MULTILINE)):
+        sys.exit(f"no trial got a fresh cluster with {python}:\n{said[-1500:]}")
+    print(f"wait {python}: {', '.join(waits)} s", flush=True)
+    return statistics.median(map(float, waits))
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("older", type=Path, help="a checkout with a .venv")
+    parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
+    parser.add_argument("--rows", nargs="+", choices=("wait", "bug", "twin"), default=("wait", "bug", "twin"))
+    parser.add_argument("--time-limit-s", type=float, default=3600, help="leave out what takes longer")
+    options = parser.parse_args()
+    pythons = options.older.absolute() / ".venv/bin/python", Path(sys.executable)
+    if not pythons[0].exists():
+        parser.error(f"{pythons[0]} is missing; run `make setup` in that checkout")
+    print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}", flush=True)
+    until_s, rows, right = time.monotonic() + options.time_limit_s, [], True
+    if "wait" in options.rows:
+        old, new = map(wait_s, pythons)
+        rows.append(
+            f"a fresh cluster with PostgreSQL | {old:.2f} s | {new:.2f} s | {new / old:.2f} | under 0.5 s"
+        )
+    for mode, title, target in (
+        ("bug", "the first confirmed failure", "a third"),
+        ("twin", "a whole exploration of correct twins", "half"),
+    ):
+        if mode in options.rows:
+            cells, is_right = compare(pythons, options.only, mode, until_s)
+            rows.append(f"{title}, {cells} | {target}")
+            right &= is_right
+    print(
+        "\n| | older | this | share | target |\n|---|---|---|---|---|",
+        *(f"| {it} |" for it in rows),
+        sep="\n",
+    )
+    return int(not right)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

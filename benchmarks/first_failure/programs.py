@@ -1,0 +1,146 @@
+"""Explores one program, with the names that release 48d5406 has too. Arguments: its name, and bug, twin or wait."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import inspect
+import itertools
+import sys
+import time
+from collections.abc import Callable, Sequence
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import psycopg
+import redis
+
+import crosswind
+from benchmarks.first_failure.services import ERRORS, Service
+from crosswind.harness.scripted import App
+
+HERE = Path(__file__).resolve().parent
+EXAMPLES = HERE.parents[1] / "examples"
+WITHIN_S = 3.0
+TABLES = """
+CREATE TABLE IF NOT EXISTS charges (order_id text, idempotency_key text UNIQUE);
+CREATE TABLE IF NOT EXISTS items (id text PRIMARY KEY, done boolean DEFAULT false);
+CREATE TABLE IF NOT EXISTS debits (id text PRIMARY KEY);
+CREATE TABLE IF NOT EXISTS credits (id text PRIMARY KEY)"""
+
+
+class Database(crosswind.Postgres):
+    def prepare(self, nodes: Sequence[crosswind.Node]) -> None:
+        with psycopg.connect(f"postgresql://postgres@{nodes[0].address['sql']}") as db:
+            db.execute(TABLES)
+
+
+def roles_of(name: str, fixed: bool) -> dict[str, Any]:
+    """Return the roles of a program. `counter` and `transfer` run in the test's own process."""
+    roles: dict[str, Any] = {}
+    if name in ("payments", "transfer", "cache", "outbox"):
+        roles["db"] = Database()
+    if name not in ("payments", "transfer"):
+        roles["redis"] = crosswind.Redis()
+    servers = [f"{{{it}}}" if it in roles else "none" for it in ("db", "redis")]
+    command = ["{python}", HERE / "services.py", name, fixed, *servers]
+    if name in ("queue", "outbox"):
+        roles["worker"] = crosswind.Program(command, ready="polling")
+    elif name in ("lock", "cache"):
+        roles["api"] = crosswind.Program([*command, "{listen.host}"], port=8000)
+    elif name == "shop":
+        env = {"DB": "{redis}", "IDEMPOTENT": "yes" if fixed else "no"}
+        command = ["{python}", EXAMPLES / "shop/shop.py", "{listen.host}"]
+        roles["api"] = crosswind.Program(command, port=8000, env=env)
+    elif name == "payments":
+        env = {"HOST": "{listen.host}", "DATABASE": "postgresql://postgres@{db}", "IDEMPOTENT": str(fixed)}
+        roles["api"] = crosswind.Program(["{python}", EXAMPLES / "payments/payments.py"], port=8000, env=env)
+    return roles
+
+
+def post(app: App, key: str) -> bool:
+    at = app.address("api")
+    try:
+        with contextlib.closing(HTTPConnection(at.host, at.port, timeout=0.5)) as http:
+            http.request("POST", f"/pay/{key}")
+            return http.getresponse().status < 300
+    except (OSError, HTTPException):
+        return False
+
+
+def succeeds(work: Callable[[], object]) -> bool:
+    with contextlib.suppress(*ERRORS):
+        work()
+        return True
+    return False
+
+
+@functools.lru_cache(1)
+def service(app: App, fixed: bool) -> Service:
+    db, store = (str(app.address(it)) if it in app.roles else "none" for it in ("db", "redis"))
+    return Service(db, store, fixed=fixed)
+
+
+def run(name: str, fixed: bool, app: App, key: str) -> None:
+    """Do one thing, and check it. The test's preparations and checks go past the faults."""
+
+    def store() -> Any:
+        return redis.Redis(app.address("redis", direct=True).host, decode_responses=True)
+
+    def sql(statement: str) -> int:
+        with psycopg.connect(f"postgresql://postgres@{app.address('db', direct=True)}") as db:
+            return db.execute(statement, [key]).rowcount
+
+    if name in ("cache", "outbox"):
+        store().set(key, "stale")
+        sql("INSERT INTO items VALUES (%s)")
+    if name == "queue":
+        store().rpush("jobs", key)
+    elif name in ("counter", "transfer"):
+        work = getattr(service(app, fixed), name)
+        app.eventually(lambda: succeeds(lambda: work(key)), WITHIN_S)
+    elif name != "outbox":
+        app.eventually(lambda: post(app, key), 10 if name == "payments" else WITHIN_S)
+    checks: dict[str, Callable[[], bool]] = {
+        "counter": lambda: store().hget(key, "ann") == "1",
+        "shop": lambda: store().hvals("charges").count(key) == 1,
+        "cache": lambda: store().get(key) is None,
+        "transfer": lambda: sql("SELECT FROM debits JOIN credits USING (id) WHERE id = %s") == 1,
+        "payments": lambda: sql("SELECT FROM charges WHERE order_id = %s") == 1,
+    }
+    if name not in checks:
+        app.eventually(lambda: store().get(key) == "done", WITHIN_S)
+        return
+    # A server that a fault has killed may still be starting.
+    [holds] = app.eventually(lambda: [checks[name]()], WITHIN_S)
+    assert holds, f"the result of {name} is wrong"
+
+
+def main(name: str, mode: str) -> None:
+    fixed = mode == "twin"
+    runs: list[tuple[App, float, float]] = []
+
+    def scenario(app: App, key: str) -> None:
+        began_s = time.monotonic()
+        try:
+            run(name, fixed, app, key)
+        finally:
+            runs.append((app, began_s, time.monotonic()))
+
+    options: dict[str, Any] = {"faults": "all"} if fixed else {}
+    if fixed and "jobs" in inspect.signature(crosswind.explore).parameters:
+        options["jobs"] = "auto"
+    system: Any = SimpleNamespace(roles=roles_of(name, fixed))
+    try:
+        crosswind.explore(system, scenario, **options)
+    finally:
+        clusters = [[*of] for _, of in itertools.groupby(runs, lambda it: it[0])] if mode == "wait" else []
+        for old, new in itertools.pairwise(clusters):
+            if len(new) > 1:  # a first run without a fault, and then the trial
+                print(f"waited {new[1][1] - old[-1][2]:.3f}")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
