@@ -212,7 +212,7 @@ class Explorer:
 
     def _run_afresh(self, point: Point) -> Attempt:
         if self._runner.was_hit:
-            self._runner.close()
+            self._runner.end_cluster()
         return self._run(point)
 
     def _run(self, point: Point, made: Attempt | None = None) -> Attempt:

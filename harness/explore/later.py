@@ -57,7 +57,7 @@ class LaterExchanges:
         """Return the points at the exchanges that need no fault to occur. Raises FailsWithoutFault."""
         runner, points = self._runner, []
         if self._seen_after:
-            runner.close()
+            runner.end_cluster()
             runner.ensure_cluster()
         for number in later_runs(runner.recover_s):
             if number >= max(self._seen_after.values(), default=0) and not self._unexplained:

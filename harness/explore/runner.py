@@ -31,8 +31,8 @@ MOST_CALM_ROUNDS = 40
 PATIENCE_S = 2.0
 # How many runs at least wait for an exchange that only some runs have.
 LATER_RUNS = 10
-# The real labels, the names that come after the scenario has returned, and `recover_s`.
-Knowledge = tuple[dict[str, str], set[Name], float]
+# The real labels, the names that come after the scenario has returned, those with first runs, and `recover_s`.
+Knowledge = tuple[dict[str, str], set[Name], set[Name] | None, float]
 
 
 class FailsWithoutFault(Exception):
@@ -115,11 +115,11 @@ class Runner:
     @property
     def knowledge(self) -> Knowledge:
         """Return what the runs without faults have shown, which a runner in another process needs for trials."""
-        return {**self._labels}, self._late, self.recover_s
+        return {**self._labels}, self._late, self._ever_late, self.recover_s
 
     @knowledge.setter
     def knowledge(self, known: Knowledge) -> None:
-        labels, self._late, self.recover_s = known
+        labels, self._late, self._ever_late, self.recover_s = known
         self._labels |= labels
 
     @property
