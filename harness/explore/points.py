@@ -256,7 +256,7 @@ def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> st
         case "late-reply" if message.one_way:
             reason = "the caller does not wait for a pushed message"
         case "error-reply" if not (message.error or message.problem):
-            reason = "a real server or gateway gives no passing error here"
+            reason = "no transient error is known that a real server or gateway can give here"
         case _ if fault in WHEN_IDLE and not message.then_idle:
             reason = "the connection is not idle then: a request is in flight, or the connection ends next"
         case _:

@@ -9,7 +9,7 @@ import textwrap
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import race_text
 from crosswind.reports.exploration.grouping import grouped_failures
-from crosswind.reports.exploration.order import AT_ONCE, REPLAYS
+from crosswind.reports.exploration.order import AT_ONCE, REPLAYS, SLOW
 from crosswind.reports.exploration.result import (
     AT_TIMERS,
     FAULTS,
@@ -43,6 +43,8 @@ def _of_faults(result: Exploration) -> str:
             sum(bool(it.point and it.point.then) for it in result.failures),
         )
         untried = f"; {missed:,} more could not be checked or were left out" * bool(missed)
+        if any(TRIAL_VARIABLE in it.reason for it in result.account):
+            untried = f"; no other was tried, since {TRIAL_VARIABLE} is set"
         both = f" and {in_pairs} of {pairs.tried} {PAIRS}" * bool(pairs.tried)
         return f"{len(result.failures) - in_pairs} of {faults.tried} faults{both} broke the scenario{untried}"
     if result.baseline.error:
@@ -66,7 +68,11 @@ def line(trial: Trial) -> str:
     point = f"{trial.point.fault:12} {trial.point.exchange}" if trial.point else "without any fault"
     point = trial.name if trial.order else point
     error = f"  [{trial.error}]" if trial.error else ""
-    return f"{trial.outcome:7} {point}{error}" + "".join(f" ({note})" for note in notes(trial))
+    said = [f" ({note})" for note in notes(trial)]
+    moment = (
+        said.pop(0) if len(said) > len(trial.notes) else ""
+    )  # it belongs to the fault, and not to the error
+    return f"{trial.outcome:7} {point}{moment}{error}{''.join(said)}"
 
 
 def notes(trial: Trial) -> list[str]:
@@ -76,9 +82,13 @@ def notes(trial: Trial) -> list[str]:
 
 
 def lines_of(group: list[Trial]) -> list[str]:
-    """Return the row of a group's first failure, and a short one for each other."""
+    """Return the row of a group's first failure with the line that raised it, and a short row for each other."""
+    first = group[0]
     return [
-        line(group[0]),
+        line(first),
+        *(
+            [f"        {first.where}"] if first.where and not first.order else []
+        ),  # a race's stands with its steps
         *(f"  also  {it.point.fault:12} {it.point.exchange}" for it in group[1:] if it.point),
     ]
 
@@ -168,6 +178,12 @@ def summary(result: Exploration) -> str:
     lines += [f"warning: {warning}" for warning in result.warnings]
     if result.gaps:
         lines += ["", "Not covered:", *(f"    {gap}" for gap in result.gaps)]
+    if any("budget_s=" in gap for gap in result.gaps):
+        lines.append("To try more, raise budget_s.")
+    if result.switches is not None and any(f"{SLOW}," in gap or f"{SLOW} " in gap for gap in result.gaps):
+        lines.append(
+            f"A:3 means three steps of actor A, and A:3{SLOW} that the reply to the last of them is slow."
+        )
     if repeats := sum(it.size for it in result.account if it.reason == SAME_POLL):
         lines.append(f"{repeats:,} more faults were not tried: {SAME_POLL}.")
     if failed:

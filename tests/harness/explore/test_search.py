@@ -91,6 +91,14 @@ def test_failures_with_one_symptom_at_one_exchange_are_one_entry(tmp_path):
     assert page.count('<section id="failure-') == 3 and page.count("CROSSWIND_TRIAL=") == 4
 
 
+def test_a_failure_says_when_its_fault_struck_and_which_line_raised():
+    trial = Trial(
+        Point.parse("close a -> db: INCR"), Outcome.FAIL, error="twice", where="test_a.py:7: assert once"
+    )
+    row, where = text.lines_of([trial])
+    assert row.endswith("INCR (before the request arrives)  [twice]") and where.strip() == trial.where
+
+
 @pytest.mark.parametrize("option", [{"jobs": 0}, {"jobs": "many"}, {"time_limit_s": 0}, {"fail_fast": "no"}])
 def test_a_bad_limit_is_refused(option):
     with pytest.raises(PlanError, match=f"{next(iter(option))}=.*expected"):
