@@ -50,7 +50,8 @@ class LaterExchanges:
         new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - {*self._most}
         self._unexplained = dict.fromkeys(new, point) | self._unexplained
         for run, is_next in ((made.faulted, False), (made.next_run, True)):
-            for call in new | self._unusual(run):
+            renamed = calls_in(it for it in run if self._is_new(it))
+            for call in new | renamed | self._unusual(run):
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
 
     def plan(self, selection: Selection, result: Exploration) -> list[Point]:
@@ -74,6 +75,10 @@ class LaterExchanges:
         self._seen_after, self._unexplained = {}, {}
         return points
 
+    def _is_new(self, message: Message) -> bool:
+        """Tell whether a name is not in the plan. A usual call may have one, as the COMMIT of other statements has."""
+        return (message.routine or message.side == "request") and name_of(message) not in self._names
+
     def _unusual(self, run: Sequence[Message]) -> set[Call]:
         return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
 
@@ -81,7 +86,8 @@ class LaterExchanges:
         """Enter the faults at a run's unusual calls in the account, and return the points to try."""
         calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
-        exchanges |= {it.exchange for it in run if it.routine and name_of(it) not in self._names}
+        exchanges |= {it.exchange for it in run if self._is_new(it)}
+        self._names |= {name_of(it) for it in run}
         points = selection.plan(
             [[it for it in run if it.exchange in exchanges]], self._runner.immortal(), listed
         )

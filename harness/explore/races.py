@@ -46,6 +46,7 @@ _POLLS = "an actor that seemed to poll let the others go first, so not every num
 _ASSUMED = (
     "an actor's code between two requests runs without a switch",
     "a request is atomic, unless it is SQL that both reads and writes",
+    "after `together`, no order matters for reads, for the test's own threads, or for a service that has a call",
 )
 _ONE_SWITCH = f"a fault needs at most one switch, and no order with {TO_ITS_END} or {AT_ONCE}"
 _SAME_BEGINNING = "an order that begins alike has this fault, and the orders of its recovery were listed"

@@ -13,6 +13,7 @@ from pathlib import Path
 from random import Random
 
 import crosswind
+from crosswind.harness.explore.orders import NOT_SEEN_TO_GIVE_UP
 from tests.truth import interpreter
 from tests.truth.programs import FAMILIES, Program, family, generate
 from tests.truth.scenario import Postgres, Scenario, roles
@@ -97,6 +98,8 @@ def compare(program, servers, name="", **options):
     result, alarm, reached = explored(program, servers, **options)
     impossible = reached - required and reached - interpreter.possible(program)
     gaps = [] if result.complete else result.gaps or ["the result names no gap"]
+    if "acquire(None)" in program.source or "await_flag" in program.source:  # these polls have no limit
+        gaps = [it for it in gaps if NOT_SEEN_TO_GIVE_UP not in it]
     return Comparison(
         name, program, required, reached, impossible, gaps, alarm, len(result.trials), result.seconds
     )

@@ -15,7 +15,7 @@ from crosswind.harness.explore.points import Selection
 from crosswind.reports.account import Account
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import ASSUMPTIONS, FAULTS, Point
-from tests.harness.explore.test_explore import Store, ask, real, replies, retried
+from tests.harness.explore.test_explore import Store, ask, connect, real, replies, retried
 from tests.harness.explore.test_explore_faults import explored, order, with_worker
 
 
@@ -78,6 +78,22 @@ def test_an_exchange_of_a_later_run_joins_the_plan(command, line, monkeypatch):
         exec(source, {"crosswind": crosswind, "system": Store, "scenario": scenario})
     monkeypatch.setenv("CROSSWIND_TRIAL", line)
     assert failed(explored(Store, scenario, "lose-reply")) == [line]
+
+
+@real
+def test_the_end_of_a_later_transaction_joins_the_plan():
+    runs = itertools.count(1)
+
+    def scenario(app, key):
+        commands = ["DECR", *["INCR"] * (next(runs) % 6 == 0)]
+        with contextlib.suppress(redis.ConnectionError), connect(app.address("db")) as db:
+            transaction = db.pipeline()
+            for command in commands:
+                transaction.execute_command(command, key)
+            transaction.execute()
+
+    tried = [str(it.point) for it in explored(Store, scenario, "lose-reply").trials]
+    assert any(re.search("EXEC.*INCR.* in a later run", it) for it in tried), tried
 
 
 @real
