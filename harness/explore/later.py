@@ -65,6 +65,7 @@ class LaterExchanges:
                 break
             if failed := runner.failure_after(Trial(None)):
                 raise FailsWithoutFault(failed)
+            runner.await_late_work()
             points += self._join(runner.messages, selection, result.account)
         for point in dict.fromkeys(self._unexplained.values()):
             runner.trial(point, run_again=True)

@@ -352,6 +352,12 @@ class Runner:
             time.sleep(CALM_S / 5)
             polls += sum(name_of(it) == name for it in self._traffic.read())
 
+    def await_late_work(self) -> None:
+        """Add the last run's late exchanges to its messages, if runs have any. The next run would count them."""
+        if self._late:
+            time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
+            self._traffic.read()
+
     def _await_stragglers(self, point: Point) -> None:
         """Wait for the last run's late exchanges of this name, or one of them would take the next run's fault."""
         name = (point.source, point.target, *point.message)
