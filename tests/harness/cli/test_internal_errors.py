@@ -27,6 +27,8 @@ HUNT = ("hunt", f"--system={example.__file__}", "--time-limit=60s", "--jobs=1")
 def tracebacks_in_tmp_path(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    # With it, a hunt's run moves into one more process, where nothing is planted.
+    monkeypatch.delenv("PYTEST_XDIST_WORKER", raising=False)
 
 
 @pytest.fixture
