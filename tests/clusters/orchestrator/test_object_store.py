@@ -121,7 +121,11 @@ def started(directory: Path) -> Iterator[Running]:
         running.runner.close()
 
 
-@pytest.fixture(scope="module", params=["minio", "weed"])
+# SeaweedFS is only the last resort, and starts slowly.
+SERVERS = ["minio", pytest.param("weed", marks=pytest.mark.long)]
+
+
+@pytest.fixture(scope="module", params=SERVERS)
 def running(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     with contextlib.ExitStack() as stack:
         with only_store(request.param):  # from then on, its data decides
@@ -207,7 +211,7 @@ def test_only_those_who_know_its_credentials_are_served(running: Running) -> Non
         stranger.list_buckets()
 
 
-@pytest.mark.parametrize("server", ["minio", "weed"])
+@pytest.mark.parametrize("server", SERVERS)
 @pytest.mark.slow
 def test_objects_outlive_the_cluster_and_nothing_else_does(server: str, tmp_path: Path) -> None:
     """The second cluster has both servers to choose from, where MinIO is installed."""

@@ -86,10 +86,12 @@ def order(app, key):
     app.eventually(invoice.exists, within_s=10)
 
 
+@pytest.mark.long  # each trial of a first run starts RabbitMQ anew
 def test_celery_loses_a_job_that_it_acknowledges_early_on_rabbitmq():
     assert failures(Shop(late=False), order, "crash") == ["crash worker -> mq: ack celery -> sent"]
 
 
+@pytest.mark.long
 def test_celery_loses_no_job_that_it_acknowledges_late_on_rabbitmq():
     assert crosswind.explore(Shop(late=True), order, "crash,lose-reply").complete
 
