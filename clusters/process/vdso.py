@@ -295,7 +295,13 @@ def _symbols(elf: bytes) -> dict[str, int]:
 
 def _vdso(pid: int) -> int:
     """Return where the vDSO of a process is. Raises ProcessLookupError if it has none, as one that has ended."""
-    vector = Path(f"/proc/{pid}/auxv").read_bytes()
+    try:
+        vector = Path(f"/proc/{pid}/auxv").read_bytes()
+    except PermissionError:
+        # The files of a process without memory, such as a zombie, belong to root.
+        if not Path(f"/proc/{pid}/statm").read_text().startswith("0 "):
+            raise
+        vector = b""
     for kind, value in struct.iter_unpack("<QQ", vector[: len(vector) // 16 * 16]):
         if kind == _AT_SYSINFO_EHDR:
             return int(value)
