@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
@@ -29,7 +28,8 @@ class InForce:
     injected: dict[int, Any] = field(default_factory=dict)
     learned: dict[type, Any] = field(default_factory=dict, kw_only=True)
     spans: list[Facts] = field(default_factory=list, kw_only=True)
-    now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
+    # The injector sets the clock. Without one there is no run, and nothing reads the spans.
+    now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
     _open: dict[int, Facts] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)
