@@ -25,11 +25,7 @@ def installed(role, name):
 def failures(*arguments, **options):
     with pytest.raises(AssertionError) as found:
         crosswind.explore(*arguments, **options)
-    return [
-        " ".join(line.split("  [")[0].split()[1:])
-        for line in str(found.value).splitlines()
-        if line.startswith("FAIL")
-    ]
+    return [str(trial.point) for trial in found.value.result.failures]
 
 
 def connect(at):
