@@ -21,6 +21,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory, gettempdir
 
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.process_tree import ENDED, process_state
 from crosswind.clusters.machine.strays import kill_nodes_in
 from crosswind.clusters.machine.supervisor_client import python_env
 
@@ -55,7 +56,8 @@ def clear(within_s: float = 0.0, parent: int | None = None) -> None:
     parent: wait until this process, our parent, has ended. It closes its pipes to us before it releases its locks.
     """
     deadline_s = time.monotonic() + within_s
-    while os.getppid() == parent and time.monotonic() < deadline_s:
+    # We get a new parent while the last threads of the old one are still ending, so os.getppid would tell too soon.
+    while parent is not None and process_state(parent) not in ENDED and time.monotonic() < deadline_s:
         time.sleep(_POLL_S)
     homes = [_home(place) for place in (Path(gettempdir()), MEMORY)]
     left = [path for home in homes if _is_ours(home) for path in home.glob(f"{_PREFIX}*")]
