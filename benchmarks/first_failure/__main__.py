@@ -86,6 +86,8 @@ def main() -> int:
     parser.add_argument("--rows", nargs="+", choices=("wait", "bug", "twin"), default=("wait", "bug", "twin"))
     parser.add_argument("--time-limit-s", type=float, default=3600, help="leave out what takes longer")
     options = parser.parse_args()
+    # Background processes of a shell ignore SIGINT, and so would the explorations that this one has to end.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     pythons = options.older.absolute() / ".venv/bin/python", Path(sys.executable)
     if not pythons[0].exists():
         parser.error(f"{pythons[0]} is missing; run `make setup` in that checkout")
