@@ -60,10 +60,17 @@ class Jobs:
             ours, theirs = Pipe()
             sys.stdout.flush()
             sys.stderr.flush()
-            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # of other threads
-                pid = os.fork()
-            if not pid:
-                _serve(self._runner, theirs, parent)
+            try:
+                # Python warns of a fork beside other threads.
+                with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+                    pid = os.fork()
+                if not pid:
+                    _serve(self._runner, theirs, parent)
+            finally:
+                # The SIGINT of `close` can come just as a job begins or ends. The job must not return into the
+                # test's code then, where it would run the test's cleanups and remove its files.
+                if os.getpid() != parent:
+                    os._exit(1)
             theirs.close()
             self._pids[ours] = pid
             self._idle.append(ours)

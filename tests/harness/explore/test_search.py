@@ -250,3 +250,22 @@ def test_nothing_is_left_after_a_signal_and_ctrl_c_prints_the_summary(tmp_path, 
     if number == signal.SIGINT:
         assert "interrupted after 0 of 2 faults" in said
         assert Path(said.partition("Report: ")[2].splitlines()[0]).is_file()
+
+
+@pytest.mark.slow
+def test_an_interrupted_job_never_returns_into_the_test():
+    program = """
+import os
+from crosswind.harness.explore import jobs
+
+def interrupted(*_):
+    raise KeyboardInterrupt
+
+jobs._serve = interrupted
+try:
+    jobs.Jobs(None).start(2)
+    os.wait(), os.wait()
+finally:
+    print("cleanup")
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "cleanup\n"
