@@ -33,7 +33,7 @@ class HistoryError(Exception):
 
 
 class Declared(NamedTuple):
-    """What a run has stored of a fault's declaration. nemesis/does.py explains the fields."""
+    """A fault's declaration, as a run stores it. nemesis/does.py explains the fields."""
 
     harms: Sequence[str]
     restarts: bool

@@ -1,4 +1,4 @@
-"""What the faults of releases up to 0.4.0 did, since their runs stored only names. No new fault belongs here."""
+"""Declarations for the faults of releases up to 0.4.0, whose runs stored only names. No new fault belongs here."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a fault declares that it does. Checkers, reports and hunts read that, and not its name."""
+"""The declaration of a fault's effects. Checkers, reports and hunts read it instead of the fault's name."""
 
 from __future__ import annotations
 

@@ -210,7 +210,7 @@ class System:
     delivery: Delivery | None
     """What a queue or a log promises. "at-least-once" allows duplicates; it and "exactly-once" excuse no loss."""
     competing_consumers: bool
-    """Whether the members of a log's group compete for single records, as in NATS JetStream and Redis Streams."""
+    """True if the members of a log's group compete for single records, as in NATS JetStream and Redis Streams."""
     consistency: str | Sequence[str] | None
     """The consistency models that `txn` must satisfy. Default: "strict-serializable"."""
     maintenance: str | Collection[str]
