@@ -1,0 +1,95 @@
+"""What is explored without assertions: actions, their replies, and the options of the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from pathlib import Path
+from typing import Any
+
+from crosswind.harness.scripted import App
+
+
+class Answer(StrEnum):
+    SUCCESS = "success"
+    # The application said that it did not do the work, as with a status of 4xx.
+    REFUSAL = "refusal"
+    # The reply leaves open whether the work was done, as a status of 5xx or a broken connection does.
+    ERROR = "error"
+    # No reply came within the time limit.
+    NONE = "no answer"
+
+
+@dataclass(frozen=True, slots=True)
+class Reply:
+    """The end of an action.
+
+    status:   completes the sentence "pay answered …", such as "200" or "302 to /orders/*". It is compared exactly
+    text:     the body or the output. It is compared but for what varies, and JSON is opened
+    is_prose: whether the text is that of a page, which drifts. A difference in it is then only a note
+    """
+
+    answer: Answer
+    status: str = ""
+    text: str = ""
+    is_prose: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Action:
+    """One thing that a user does, such as a shell command or a recorded request.
+
+    perform: does it once. It may run in two threads at once. It returns `Answer.NONE` after `Rules.timeout_s`
+    """
+
+    name: str
+    perform: Callable[[App], Reply]
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """One action, which gets the faults; or two, which race.
+
+    start:    the snapshot of the stores that each trial starts from. None: the state after `prepare`
+    sessions: the tables that are known to hold sessions, whatever their names
+    """
+
+    actions: tuple[Action, ...]
+    start: Any = None
+    sessions: frozenset[str] = frozenset()
+
+    @property
+    def name(self) -> str:
+        return "+".join(it.name for it in self.actions)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rules:
+    """The options of a judgement by the stores.
+
+    prepare:   fills the stores, once for each cluster
+    ignore:    regular expressions for the tables, columns and keys that are not judged
+    cache:     regular expressions for the tables and keys whose rows may be absent, but not different
+    restart:   the roles that keep state in their memory, and are therefore restarted with each reset
+    quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned
+    within_s:  how long work may be late after a fault. None: it is learned
+    timeout_s: how long an action may wait for its reply
+    known:     the names of the findings that do not fail the exploration
+    """
+
+    prepare: Callable[[App], object] | None = None
+    ignore: Sequence[str] = ()
+    cache: Sequence[str] = ()
+    restart: Sequence[str] = ()
+    quiet_s: float | None = None
+    within_s: float | None = None
+    timeout_s: float = 10.0
+    known: Sequence[str] = ()
+
+
+def folder(app: App) -> Path:
+    """Return the directory for the files of `prepare` and the actions, such as cookie jars. Each reset restores it."""
+    path = app.directory / "_files"
+    path.mkdir(exist_ok=True)
+    return path
