@@ -111,7 +111,8 @@ class Explorer:
         self._timers = {name_of(it): True for run in (warm_up, *self._usual) for it in run if it.routine}
         self._timers |= {name_of(it): it.is_repeat or it.routine for it in idle}
         self._later = LaterExchanges(runner, [warm_up, *self._usual], calls_in(idle))
-        return selection.plan(self._usual, runner.immortal(), result.account, warm_up)
+        polls = {name_of(it) for it in idle if it.is_repeat}
+        return selection.plan(self._usual, runner.immortal(), result.account, warm_up, polls)
 
     def _plan_later(self, selection: Selection) -> list[Point]:
         self._progress.doing("looking for exchanges of later runs")

@@ -111,17 +111,19 @@ class Selection:
         immortal: Collection[str],
         account: Account,
         first_run: Sequence[Message] = (),
+        polls: Collection[Name] = (),
     ) -> list[Point]:
         """Enter each fault at each exchange of the runs in the account, and return the points to try.
 
         immortal:  the ends of links that cannot be killed
         first_run: the run that came before the others on their cluster
+        polls:     the names that repeat without any run
         """
         points, fitted, taken = [], set(), Counter[tuple[str, str, Name, bool]]()
         entered: set[tuple[str, Name]] = set()
         # Faults at handshakes alone must not make a pass.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
-        for series in _series(runs, first_run, self._repeats) if has_work else ():
+        for series in _series(runs, first_run, self._repeats, polls) if has_work else ():
             source, target, side, label = series.name
             faults = [it for it in self._faults if side in self._sides[it]]
             for nth, fault in itertools.product(series.numbers, faults):
@@ -293,7 +295,7 @@ class _Series:
 
 
 def _series(
-    runs: Sequence[Sequence[Message]], first_run: Sequence[Message], most_tried: int
+    runs: Sequence[Sequence[Message]], first_run: Sequence[Message], most_tried: int, polls: Collection[Name]
 ) -> Iterator[_Series]:
     """Yield the exchanges that any run had, and last those of which the first run had more."""
     named, first = [*map(_by_name, runs)], _by_name(first_run)
@@ -301,12 +303,14 @@ def _series(
     for name in dict.fromkeys(name for run in named for name in run):
         seen = [run.get(name, []) for run in named]
         counts = {*map(len, seen)}
-        if len(counts) > 1 and min(counts):  # their number depends on timing, and not on the first run
+        # A steady poll often occurs equally often in two runs, since both are watched for the same time.
+        is_fixed = len(counts) == 1 and name not in polls
+        if not is_fixed and min(counts):  # their number depends on timing, and not on the first run
             seen.append(first.pop(name, []))
         most = max(map(len, seen))
         # Pools and timers decide when a routine exchange occurs, so no run owes one.
         routine, regular = name not in work, name in work and min(counts) > 0
-        if len(counts) == 1:
+        if is_fixed:
             numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried)})
             yield _Series(name, _merged(seen), numbers, False, most - len(numbers), routine, regular)
             continue

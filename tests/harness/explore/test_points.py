@@ -6,7 +6,7 @@ from itertools import product
 from random import Random
 
 from crosswind.clusters.proxies.polls import Polls
-from crosswind.harness.explore.points import AT_SIDES, Selection
+from crosswind.harness.explore.points import AT_SIDES, Selection, name_of
 from crosswind.harness.explore.recovery import added_by_recovery
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.account import Account
@@ -144,6 +144,13 @@ def test_of_many_equal_reads_in_every_run_the_first_two_and_the_last_are_tried()
 
 def test_a_few_equal_reads_in_every_run_are_all_tried():
     assert len(planned(*[run_of(*[("api", "GET")] * 3)] * 2)) == 3
+
+
+def test_a_poll_that_goes_on_without_a_run_is_merged_although_two_runs_had_it_equally_often():
+    run = run_of(*[("worker", "POP")] * 9, *[("api", "GET")] * 3)
+    polls = {name_of(it) for it in run if it.source == "worker"}
+    points = Selection("lose-reply", "", "", 10, "").plan([run, run], (), Account(), polls=polls)
+    assert Counter(it.source for it in points) == {"worker": 2, "api": 3}
 
 
 def test_different_writes_whose_number_varies_are_a_gap():
