@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import math
-import re
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import cached_property, lru_cache
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
@@ -14,9 +13,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from crosswind.checkers.history import Call
+from crosswind.checkers.online.outcomes import outcome_of as outcome_of  # noqa: PLC0414
 
 OUTCOMES = ("ok", "redirected", "fail", "info")
-_REDIRECTED = re.compile(r"\bnot (the )?leader\b", re.IGNORECASE)
 
 # invoke, completion: the operations' indices. kind: a position in CallTable.kinds
 ROW = np.dtype(
@@ -29,13 +28,6 @@ CHUNK_ROWS = 32_768
 Rows = NDArray[Any]
 # A call's function, its outcome, and the node that answered.
 Kind = tuple[str, str, str | None]
-
-
-@lru_cache(maxsize=1024)
-def outcome_of(type: str, error: str | None) -> str:
-    """Return the outcome of a completion of this type. A client that asks a follower is redirected to the
-    leader: that is healthy, so it does not count as a failure."""
-    return "redirected" if type == "fail" and _REDIRECTED.search(error or "") else type
 
 
 def rows_of(calls: Sequence[Call], kinds: dict[Kind, int]) -> Rows:

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.history import NEMESIS, Op, OpType
+from crosswind.checkers.online.outcomes import outcome_of
 from crosswind.harness.clients.history_file import Entry, HistoryFile
-from crosswind.reports.measure import outcome_of
 from crosswind.reports.stored.record import RecordError
 
 RECENT = 10_000  # invocations whose times are kept, for the current rate
