@@ -38,6 +38,8 @@ class Description:
     roles: Any = None
     compose: Any = None
     keep_ports: bool = False
+    services: object = None
+    may_reach: object = ()
     nodes: Any = None
     faults: Mapping[str, Any] = field(default_factory=dict)
     Client: Any = None
@@ -251,7 +253,7 @@ def _fits(value: object, known: str) -> bool:
     """Return whether a value is of the sort that a known name takes. `port = 80` is no slip for `ports`."""
     if known == "Client":
         return isinstance(value, type)
-    if known in ("ports", "roles", "nodes", "faults", "versions"):
+    if known in ("ports", "roles", "nodes", "faults", "versions", "services"):
         return isinstance(value, Mapping | tuple | list) and bool(value)
     if known == "ready":
         return _is_method(value) or isinstance(value, str)

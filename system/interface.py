@@ -176,6 +176,10 @@ class System:
     """Compose files, beside the file of this class. Each run starts a copy."""
     keep_ports: bool
     """Whether the copy of the Compose file publishes the same ports. Then only one run at a time is possible."""
+    services: Mapping[str, str | Mapping[str, str | int]]
+    """Corrects what `explore` takes the services of a Compose file for: `{"jobs": "worker"}`."""
+    may_reach: Sequence[str]
+    """The hosts outside a Compose file that its services may call while they are explored."""
     nodes: tuple[str, ...] | list[str] | Mapping[str, str | Mapping[str, str]]
     """The names of the nodes. Of a system that runs already: `{name: host}` or `{name: {port: "host:port"}}`."""
     faults: Mapping[str, Fault]

@@ -58,11 +58,11 @@ def read(system: Any) -> Facts:
 def members(nodes: object, users: Facts) -> dict[str, Member]:
     """Return the container of each node: a service's name or, if it has several containers, "name-2" for the second.
     Raises ClusterError if there is none, or if its network cannot be cut."""
-    counts = {name: _count(service) for name, service in users["services"].items()}
+    counts = {name: count(service) for name, service in users["services"].items()}
     known = [
-        name if count == 1 else f"{name}-{number}"
-        for name, count in counts.items()
-        for number in range(1, count + 1)
+        name if size == 1 else f"{name}-{number}"
+        for name, size in counts.items()
+        for number in range(1, size + 1)
     ]
     if not isinstance(nodes, tuple | list) or not nodes:
         raise ClusterError(
@@ -133,7 +133,7 @@ def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, P
         for name, service in made["services"].items()
     }
     used = Counter(
-        source for name, sources in mounts.items() for source in sources * _count(made["services"][name])
+        source for name, sources in mounts.items() for source in sources * count(made["services"][name])
     )
     for node, (service, _) in nodes.items():
         own = [source for source in mounts[service] if used[source] == 1]
@@ -179,7 +179,7 @@ def _spare_tags(services: Collection[Facts]) -> None:
             service.pop("pull_policy", None)
 
 
-def _count(service: Mapping[str, Any]) -> int:
+def count(service: Mapping[str, Any]) -> int:
     """Return how many containers a service has."""
     return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))
 

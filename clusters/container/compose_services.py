@@ -1,0 +1,264 @@
+"""What the services of a Compose file are: stores, servers, workers, and jobs that run once."""
+
+from __future__ import annotations
+
+import copy
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from crosswind.clusters.container import compose_copy, compose_stores, private_copies
+from crosswind.clusters.container.compose_guard import check_data
+from crosswind.clusters.container.compose_outside import servers_outside
+from crosswind.clusters.container.compose_settings import Settings, image_of
+from crosswind.clusters.container.compose_stores import SIGNS
+from crosswind.clusters.container.compose_stores import Login as Login  # noqa: PLC0414
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.system.description import Description
+
+KINDS = (*SIGNS, "server", "worker", "once")
+_OF_A_LOGIN = {"port": int, "user": str, "password": str, "database": str}
+_JOB = re.compile(
+    r"(.*[-_.])?(migrat(e|ions?|or)|seed(er)?|init|setup|bootstrap|createbuckets?|flyway)([-_.].*)?"
+)
+_JOB_COMMAND = re.compile(r"[ :/](migrate|db:prepare|db:setup|seed|loaddata|collectstatic|upgrade head)\b")
+_WORKER = re.compile(r"worker|sidekiq|celery(?!.*flower)|consumer|scheduler|queue:work|\bcron|\bbeat\b")
+_DATA = re.compile(r"/var/lib/|/bitnami|.*/(pg)?data(/|$)")
+# What a program can make again is no state.
+_DERIVED = re.compile(r"node_modules|venv|vendor|bundle|site-packages|cache|static|\blogs?\b|/\.\w|/tmp\b")
+_CODE = re.compile(
+    r".*\.(py|[cm]?[jt]sx?|rb|go|php|java|kt|rs|exs?|cs|sh|sql|conf|html)|package\.json|Dockerfile"
+)
+_SQLITE = re.compile(r"sqlite3?(:|$)|\.sqlite3?\b|/\w+\.db$")
+
+
+@dataclass(frozen=True)
+class Service:
+    """One service.
+
+    kind:      one of KINDS, or "" if the file does not show it
+    ports:     those on which it listens when it is ready. None: its sockets tell
+    published: {port in the container: port on this machine}
+    copies:    what `private_copies.fill` puts into its container
+    """
+
+    name: str
+    kind: str
+    count: int = 1
+    ports: tuple[int, ...] | None = None
+    published: Mapping[int, int] = field(default_factory=dict)
+    login: Login | None = None
+    copies: Sequence[private_copies.Copy] = ()
+
+    @property
+    def once(self) -> bool:
+        """Whether it runs to its end at the start, and is no node."""
+        return self.kind == "once"
+
+    def __str__(self) -> str:
+        if self.login:
+            user = f" as {self.login.user}" if self.login.user else ""
+            said = f"{self.kind} on port {self.login.port}{user}, {'with a' if self.login.password else 'no'} password"
+        else:
+            said = {"once": "runs once", "": "server or worker, as its sockets will show"}.get(
+                self.kind, self.kind
+            )
+        parts = [said, *(f"localhost:{port}" for port in self.published.values())]
+        return ", ".join(
+            [*parts, *(f"a private copy of {it.source.name} at {it.target}" for it in self.copies)]
+        )
+
+
+@dataclass(frozen=True)
+class Stack:
+    """A Compose file that is safe to copy.
+
+    file:     as `docker compose config` prints it, but with volumes of its own in place of the user's data
+    gaps:     a sentence for each place with state that Crosswind neither reads nor resets
+    notes:    a sentence for each way in which the copy differs unexpectedly
+    settings: {name: value}, among them all secrets of the file
+    """
+
+    file: Facts = field(repr=False)
+    services: Mapping[str, Service]
+    gaps: Sequence[str] = ()
+    notes: Sequence[str] = ()
+    settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+
+    def lines(self) -> list[str]:
+        """Return what was found, for the user to check."""
+        width = max(map(len, self.services))
+        found = [f"{name:{width}}  {service}" for name, service in self.services.items()]
+        return [*found, *self.notes, *(f"gap: {gap}" for gap in self.gaps)]
+
+
+def read_stack(system: Any) -> Stack:
+    """Read the Compose file of a system. Raises ClusterError if a copy could change anything of the user's."""
+    system = Description.of(system)
+    return stack_of(compose_copy.read(system), system.services, system.may_reach)
+
+
+def stack_of(
+    users: Facts,
+    corrections: object = None,
+    may_reach: object = (),
+    images: Callable[[Facts], Facts] = image_of,
+) -> Stack:
+    """Return the stack of what `docker compose config` has printed. Raises ClusterError."""
+    if not users.get("services"):
+        raise ClusterError("the Compose file has no services; if they are in profiles, set COMPOSE_PROFILES")
+    said = _corrections(corrections or {}, users)
+    of_builds = {it["image"]: it for it in users["services"].values() if "build" in it and "image" in it}
+    settings = [
+        Settings(name, users, images(it if "build" in it else of_builds.get(it.get("image"), it)))
+        for name, it in users["services"].items()
+    ]
+    services, gaps, data = {}, [], set()
+    for it in settings:
+        service = _service(it, said.get(it.name, {}))
+        outside = _consented(it, may_reach)
+        gaps += [f"{it.name} may call {host}, which is outside the copy" for host in outside]
+        # A pooler looks like the store behind it, and a reset would reach that store.
+        is_shared = service.login and (outside or service.count > 1 or compose_stores.is_replica(it))
+        other = service.kind if is_shared else compose_stores.other_store(it) if not service.once else None
+        if other:
+            service = replace(service, kind="server", login=None)
+            gaps.append(f"{it.name} ({other}) is a store that Crosswind can neither read nor reset")
+        if other or service.login:
+            data |= {*_data_folders(it)}
+        elif not service.once:
+            gaps += _files(it)
+        services[it.name] = service
+    file = copy.deepcopy(users)
+    notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
+    notes += _own_volumes(file)
+    copies = private_copies.replace_mounts(file, data)
+    check_data(file)
+    secrets = {f"{it.name}.{key}": value for it in settings for key, value in it.of_file.items()}
+    secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
+    services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
+    return Stack(file, services, [*dict.fromkeys(gaps)], notes, secrets)
+
+
+def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
+    published = {
+        port["target"]: int(str(port["published"]).partition("-")[0])
+        for port in it.said.get("ports", ())
+        if port.get("protocol", "tcp") == "tcp" and str(port.get("published", 0)) not in ("", "0")
+    }
+    kind = corrected.get("kind") or compose_stores.protocol_of(it) or _kind(it)
+    service = Service(it.name, kind, compose_copy.count(it.said), published=published)
+    of_login = {key: value for key, value in corrected.items() if key != "kind"}
+    if kind in SIGNS:
+        login = replace(compose_stores.login_of(it, kind), **of_login)
+        return replace(service, login=login, ports=(login.port,))
+    if of_login.keys() - {"port"}:
+        raise ClusterError(f"services.{it.name} has credentials, so give it a kind: {', '.join(SIGNS)}")
+    # A published port need not be open: development files publish one for a debugger.
+    return replace(service, ports=(of_login["port"],) if of_login else () if kind == "worker" else None)
+
+
+def _kind(it: Settings) -> str:
+    """Return the kind of a service that is no store."""
+    waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
+    if any(how.get("condition") == "service_completed_successfully" for how in waits):
+        return "once"
+    # In `migrate && serve`, the last command tells.
+    last = " ".join(it.commands[-1]) if it.commands else ""
+    if it.said.get("ports") or it.said.get("expose") or compose_stores.other_store(it):
+        return "server"
+    if _WORKER.search(f"{it.name} {last}"):
+        return "worker"
+    is_job = _JOB.fullmatch(it.name) or _JOB_COMMAND.search(f" {last}")
+    ends = it.said.get("restart") not in ("always", "unless-stopped") and not re.match("sleep|tail", last)
+    return "once" if is_job and ends else ""
+
+
+def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
+    if not isinstance(said, Mapping):
+        raise ClusterError('services must be a table of kinds by name, such as {"jobs": "worker"}')
+    found = {name: it if isinstance(it, Mapping) else {"kind": it} for name, it in said.items()}
+    for name, corrected in found.items():
+        if name not in users["services"]:
+            raise ClusterError(
+                f"services has {name!r}, but the Compose file has only {', '.join(users['services'])}"
+            )
+        for key, value in corrected.items():
+            if key == "kind" and value not in KINDS:
+                raise ClusterError(f"services.{name} is {value!r}; expected one of {', '.join(KINDS)}")
+            if key != "kind" and key not in _OF_A_LOGIN:
+                raise ClusterError(f"services.{name} has {key!r}; expected kind, {', '.join(_OF_A_LOGIN)}")
+            if key != "kind" and type(value) is not _OF_A_LOGIN[key]:
+                raise ClusterError(f"services.{name}.{key} must be a {'number' if key == 'port' else 'text'}")
+    return found
+
+
+def _consented(it: Settings, may_reach: object) -> list[str]:
+    """Return the hosts outside the copy that a service may call. Raises ClusterError if the user has not named all."""
+    if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
+        raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
+    found = {host: setting for setting, host in servers_outside(it)}
+    allowed = {host.lower() for host in may_reach}
+    if refused := [host for host in found if host not in allowed]:
+        places = ", ".join(f"{host} ({found[host]})" for host in refused)
+        raise ClusterError(
+            f"{it.name} leads out of the copy, to {places}, and trials would repeat its writes there: change that in"
+            f" a second Compose file, or consent with --may-reach={','.join(refused)} (in a file or class: may_reach)"
+        )
+    return [*found]
+
+
+def _data_folders(store: Settings) -> Iterator[Path]:
+    """Yield the folders of this machine in which a store keeps its data. The user's own server may be writing them."""
+    words = [word for command in store.commands for word in command]
+    for mount in store.said.get("volumes", ()):
+        target, source = mount["target"], Path(mount.get("source", ""))
+        is_data = _DATA.match(target) or PurePosixPath(store.get("PGDATA")).is_relative_to(target)
+        has_settings = any(word.startswith(target) and word.endswith(".conf") for word in words)
+        if (
+            mount["type"] == "bind"
+            and is_data
+            and not (mount.get("read_only") or has_settings or source.is_file())
+        ):
+            yield source.resolve()
+
+
+def _files(it: Settings) -> Iterator[str]:
+    """Yield a gap for each place where a service that is no store keeps files."""
+    for key, value in it.of_file.items():
+        if _SQLITE.search(value.lower()):
+            yield f"{it.name} uses SQLite ({key}), which Crosswind can neither read nor reset"
+    for mount in it.said.get("volumes", ()):
+        source, target = mount.get("source"), mount["target"]
+        if not source or mount.get("read_only") or _DERIVED.search(target):
+            continue
+        if mount["type"] == "volume":
+            yield f"the volume {source} holds files, which Crosswind neither reads nor resets"
+        elif mount["type"] == "bind":
+            folder = Path(source)
+            names = [folder.name] if folder.is_file() else [path.name for path in folder.glob("*")]
+            if database := next((name for name in names if _SQLITE.search(f"/{name}")), None):
+                yield f"{it.name} has the SQLite file {database}, which Crosswind can neither read nor reset"
+            elif (
+                not folder.is_file()
+                and not target.startswith("/etc")
+                and not any(map(_CODE.fullmatch, names))
+            ):
+                yield f"the folder {folder.name} holds files, which Crosswind neither reads nor resets"
+
+
+def _own_volumes(file: Facts) -> Iterator[str]:
+    """Replace the volumes and networks that exist outside the file by new ones, and yield a note for each."""
+    mounts = [mount for service in file["services"].values() for mount in service.get("volumes", ())]
+    written = {it.get("source") for it in mounts if it["type"] == "volume" and not it.get("read_only")}
+    for name, volume in file.get("volumes", {}).items():
+        device = volume.get("driver_opts", {}).get("device", "tmpfs")
+        if name in written and (volume.get("external") or device != "tmpfs"):
+            volume.clear()
+            yield f"the volume {name} is yours, so the copy has an empty one in its place"
+    for name, network in file.get("networks", {}).items():
+        if network.get("external"):
+            yield f"the network {name} is external, so the copy has a new one, without your other containers"

@@ -1,0 +1,196 @@
+"""Recognises the stores among the services of a Compose file, and finds their credentials."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from dataclasses import dataclass, field
+from typing import Literal
+
+from crosswind.clusters.container.compose_settings import Settings
+
+Protocol = Literal["postgres", "mysql", "redis"]
+
+
+@dataclass(frozen=True)
+class Login:
+    """How to log in to a store, as the most privileged user whose password the file has."""
+
+    protocol: Protocol
+    port: int
+    user: str = ""
+    password: str = field(default="", repr=False)
+    database: str = ""
+
+
+@dataclass(frozen=True)
+class _Signs:
+    """What shows a store. All but the port are regular expressions."""
+
+    port: int
+    images: str
+    servers: str
+    variables: str
+    folders: str
+    probes: str
+
+
+SIGNS: dict[Protocol, _Signs] = {
+    "postgres": _Signs(
+        5432,
+        r"postgres(ql)?|postgis|pgvector|pgvecto-rs|vchord-postgres|timescaledb(-ha)?|paradedb|pgautoupgrade",
+        r"postgres|postmaster",
+        r"POSTGRES(QL)?_(PASSWORD|HOST_AUTH_METHOD)|PGDATA",
+        r"/var/lib/(postgresql|pgsql)|/bitnami/postgresql",
+        r"pg_isready",
+    ),
+    "mysql": _Signs(
+        3306,
+        r"mysql(-server)?|mariadb|percona(-server)?",
+        r"(mysqld|mariadbd)([-_]safe)?",
+        r"(MYSQL|MARIADB)_(ROOT_PASSWORD|RANDOM_ROOT_PASSWORD|ALLOW_EMPTY_(ROOT_)?PASSWORD)",
+        r"/var/lib/mysql|/bitnami/(mysql|mariadb)",
+        r"mysqladmin|mariadb-admin|innodb_initialized",
+    ),
+    "redis": _Signs(
+        6379,
+        r"redis(-stack(-server)?)?|valkey|keydb|redict|dragonfly",
+        r"(redis|redis-stack|valkey|keydb|redict)-server",
+        r"(REDIS|VALKEY)_(PASSWORD|ARGS|VERSION)",
+        r"/var/lib/redis|/bitnami/(redis|valkey)",
+        r"(redis|valkey)-cli",
+    ),
+}
+# Stores that Crosswind can neither read nor reset.
+_OTHERS = re.compile(
+    r"(rabbitmq|mongo(db)?|(cp-)?kafka|redpanda|(cp-)?zookeeper|nats|pulsar|activemq|mosquitto|beanstalkd"
+    r"|elasticsearch|opensearch|solr|meilisearch|typesense|qdrant|weaviate|minio|seaweedfs|localstack|azurite"
+    r"|dynamodb-local|memcached|clickhouse|cassandra|scylla|cockroach|mssql|oracle|neo4j|couch(db|base)|influxdb"
+    r"|etcd|consul|vault)(-server|-community-server|-classic|-artemis|-free|-xe|-ce)?"
+)
+_REPLICA = re.compile(
+    r"--(replicaof|slaveof|sentinel|cluster-enabled yes)|pg_basebackup|primary_conninfo"
+    r"|REPLICATION_MODE=(slave|replica)"
+)
+
+
+def protocol_of(service: Settings) -> Protocol | None:
+    """Return the protocol of a service that is a store which Crosswind can read."""
+    for protocol, signs in SIGNS.items():
+        if any(re.fullmatch(signs.servers, program) for program in service.programs):
+            return protocol
+    if is_tool(service):
+        return None
+    for protocol, signs in SIGNS.items():
+        # Red Hat's images have names such as postgresql-15-c9s.
+        if re.fullmatch(rf"(docker-)?({signs.images})(-?\d.*|-alpine)?", _image_name(service)):
+            return protocol
+    if service.said.get("depends_on"):  # an application or a pooler has a store's variables and port too
+        return None
+    return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
+
+
+def other_store(service: Settings) -> str | None:
+    """Return the name of a store that Crosswind cannot read, such as "rabbitmq"."""
+    parts = re.sub(r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")).split("/")
+    found = _OTHERS.fullmatch(parts[-1]) or (parts[-1] == "server" and _OTHERS.fullmatch(parts[-2:][0]))
+    return found[1] if found and not is_tool(service) else None
+
+
+def is_tool(service: Settings) -> bool:
+    """Return whether a service runs another program of its image against a second service, as a backup does."""
+    has_command = service.said.get("command") or service.said.get("entrypoint")
+    programs = {*service.programs}
+    runs_server = any(it.startswith("-") for it in programs) or _image_name(service) in programs
+    words = {word for command in service.commands for it in command for word in re.findall(r"[\w.-]+", it)}
+    others = service.users["services"].keys() - {service.name}
+    calls = service.said.get("depends_on") or others & {*words, service.get("PGHOST", "MYSQL_HOST")}
+    return bool(has_command and calls and not runs_server)
+
+
+def is_replica(service: Settings) -> bool:
+    """Return whether a store follows another one, or is one of a group. It cannot be reset by itself."""
+    lines = [*map(" ".join, service.commands), *map("=".join, service.of_file.items())]
+    return any(_REPLICA.search(line) for line in lines)
+
+
+def login_of(service: Settings, protocol: Protocol) -> Login:
+    """Return the credentials by the rules of the official images, and of those by Bitnami and Red Hat."""
+    get = service.get
+    words = [word for command in service.commands for word in command]
+    is_bitnami = "bitnami" in service.image.get("Name", "")
+    if protocol == "postgres":
+        user = get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER") or "postgres"
+        password = get("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
+        database = get("POSTGRES_DB", "POSTGRESQL_DATABASE", "POSTGRES_DATABASE")
+        if admin := get(
+            "POSTGRESQL_POSTGRES_PASSWORD", "POSTGRES_POSTGRES_PASSWORD", "POSTGRESQL_ADMIN_PASSWORD"
+        ):
+            user, password = "postgres", admin
+        port = _option(words, "-p", "--port", "port") or get("PGPORT", "POSTGRESQL_PORT_NUMBER")
+        database = database or ("postgres" if is_bitnami else user)
+    elif protocol == "mysql":
+        user, password = "root", get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")
+        is_open = get(
+            "MARIADB_ALLOW_EMPTY_ROOT_PASSWORD", "MYSQL_ALLOW_EMPTY_PASSWORD", "ALLOW_EMPTY_PASSWORD"
+        )
+        is_closed = get("MARIADB_RANDOM_ROOT_PASSWORD", "MYSQL_RANDOM_ROOT_PASSWORD") or not (
+            password or is_open
+        )
+        if is_closed and (plain := get("MARIADB_USER", "MYSQL_USER")):
+            user, password = plain, get("MARIADB_PASSWORD", "MYSQL_PASSWORD")
+        port = _option(words, "-P", "--port") or get(
+            "MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"
+        )
+        database = get("MARIADB_DATABASE", "MYSQL_DATABASE")
+    else:
+        # Later options win, and those of a configuration file come first.
+        lines = [
+            line.strip() for it in words if it.endswith(".conf") for line in service.text(it).splitlines()
+        ]
+        of_file = [
+            word for it in lines if it.startswith(("port ", "requirepass ")) for word in _split(f"--{it}")
+        ]
+        words = [*of_file, *words, *_split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))]
+        user, database, password = "", "", _option(words, "--requirepass")
+        # The official image ignores REDIS_PASSWORD, but a script of the user's may pass it on.
+        if not password and (is_bitnami or any(it.endswith(".sh") for it in service.programs)):
+            password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")
+        port = _option(words, "--port") or get("REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER")
+    return Login(protocol, int(port) if port.isdecimal() else SIGNS[protocol].port, user, password, database)
+
+
+def _count_signs(service: Settings, signs: _Signs) -> int:
+    said = service.said
+    ports = [*(it["target"] for it in said.get("ports", ())), *said.get("expose", ())]
+    ports += service.image.get("ExposedPorts") or ()
+    return sum(
+        (
+            any(str(port).removesuffix("/tcp") == str(signs.port) for port in ports),
+            any(re.fullmatch(signs.variables, name) for name in service.of_image | service.of_file),
+            any(re.match(signs.folders, mount["target"]) for mount in said.get("volumes", ())),
+            bool(re.search(signs.probes, " ".join(said.get("healthcheck", {}).get("test", ())))),
+            bool(re.fullmatch(signs.images, service.name)),
+        )
+    )
+
+
+def _image_name(service: Settings) -> str:
+    """Return the name of the image without its registry, owner, tag and digest."""
+    return re.split("[:@]", str(service.image.get("Name", "")).rpartition("/")[2])[0]
+
+
+def _option(words: list[str], *names: str) -> str:
+    """Return the last value of an option, which is written as `name value`, as `name=value` or as one word."""
+    value = ""
+    for word, following in zip(words, [*words[1:], ""], strict=False):
+        if found := re.fullmatch(rf"(?:{'|'.join(names)})(?:[= ](.*))?", word):
+            value = following if found[1] is None else found[1]
+    return value
+
+
+def _split(line: str) -> list[str]:
+    try:
+        return shlex.split(line)
+    except ValueError:
+        return line.split()
