@@ -35,12 +35,15 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
             limit = threading.Timer(until_s - began_s, process.send_signal, [signal.SIGINT])
             limit.daemon = True
             limit.start()
+            kill = threading.Timer(10, process.kill)  # an older release may hang after Ctrl-C
             for line in process.stdout:
                 said += line
                 if mode == "bug" and seconds is None and FAILURE.match(line):
                     seconds = time.monotonic() - began_s
                     process.send_signal(signal.SIGINT)
+                    kill.start()
             limit.cancel()
+            kill.cancel()
     if time.monotonic() > until_s:
         raise TimeoutError
     return time.monotonic() - began_s if mode == "twin" and not process.returncode else seconds, said
