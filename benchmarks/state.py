@@ -1,0 +1,94 @@
+"""Measures what reading and resetting a store cost in a trial, beside untouched rows in the table that changes."""
+
+from __future__ import annotations
+
+import argparse
+import statistics
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+import psycopg
+import pymysql
+import redis
+
+import crosswind
+from crosswind.harness.explore.state import Store, Stores, stores_of
+
+READS, TRIALS, LIMIT_S = 5, 10, 0.5
+_TABLES = """
+    create table orders (id int primary key, note varchar(80));
+    create table items (id int primary key, owner int, foreign key (owner) references orders (id) on delete cascade);
+    create table events (n int, note varchar(80));
+    insert into orders select n, md5(concat(n)) from {numbers};
+    insert into items select n, n from {numbers};
+    insert into events select n, md5(concat(n)) from {numbers}"""
+# {case: (its statements, the rows that they change)}
+_CASES = {
+    "table with a key": (
+        "insert into orders values (0, 'new'); update orders set note = 'x' where id = 7",
+        2,
+    ),
+    "cascading delete": ("delete from orders where id = 7", 2),
+    "table without a key": ("insert into events values (0, 'new')", 1),
+}
+Cases = dict[str, tuple[Callable[[], object], int]]
+
+
+@contextmanager
+def filled(store: Store, rows: int) -> Iterator[Cases]:
+    host, port = store.address
+    if store.kind == "redis":
+        with redis.Redis(host, port) as cache:
+            cache.mset({f"order:{n}": n for n in range(rows)})
+            yield {"keys": (lambda: cache.mset({"order:7": "x", "order:new": "y"}), 2)}
+        return
+    is_postgres = store.kind == "postgres"
+    with (
+        psycopg.connect(host=host, port=port, user=store.user, autocommit=True)
+        if is_postgres
+        else pymysql.connect(host=host, port=port, user=store.user, database="test", autocommit=True)
+    ) as db:
+
+        def runner(statements: str) -> Callable[[], object]:
+            return lambda: [db.cursor().execute(it) for it in statements.split(";")]
+
+        # The second is MariaDB's.
+        numbers = f"generate_series(1, {rows}) n" if is_postgres else f"(select seq n from seq_1_to_{rows}) t"
+        runner(_TABLES.format(numbers=numbers))()
+        yield {case: (runner(statements), count) for case, (statements, count) in _CASES.items()}
+
+
+def trial(stores: Stores, change: Callable[[], object], count: int) -> float:
+    change()
+    began = time.perf_counter()
+    for _ in range(READS):
+        assert len(stores.read()) == count
+    stores.reset()
+    spent = time.perf_counter() - began
+    assert not stores.read()
+    return spent
+
+
+def main() -> bool:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--rows", type=int, default=100_000, help="in each table")
+    rows, slowest = parser.parse_args().rows, 0.0
+    print(f"The median of {TRIALS} trials of {READS} reads and a reset, beside {rows:,} rows in each table:")
+    with crosswind.start(
+        postgres=crosswind.Postgres(), mysql=crosswind.MySQL(), redis=crosswind.Redis()
+    ) as app:
+        for store in stores_of(app):
+            with filled(store, rows) as cases:
+                began = time.perf_counter()
+                with Stores([store]) as stores:
+                    print(f"{store.name:9}{'once, at the start':21}{time.perf_counter() - began:7.3f} s")
+                    for case, (change, count) in cases.items():
+                        median = statistics.median(trial(stores, change, count) for _ in range(TRIALS))
+                        print(f"{store.name:9}{case:21}{median:7.3f} s")
+                        slowest = max(slowest, median)
+    return slowest > LIMIT_S
+
+
+if __name__ == "__main__":
+    raise SystemExit(main())

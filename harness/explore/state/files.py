@@ -1,0 +1,68 @@
+"""The trackers of what is kept in files: the calls that a stub has noted, and a folder of the commands."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterator
+from pathlib import Path
+
+from crosswind.harness.explore.state.tracker import Change, Delta, Store, StoreError, minus
+
+
+class Calls:
+    """The calls to a stub as a table. Equal calls with one Idempotency-Key count once, as at a real provider."""
+
+    def __init__(self, store: Store) -> None:
+        if store.file is None:
+            raise StoreError(f"{store.name}: a stub needs the file in which it notes its calls")
+        self._table, self._file = f"{store.name}:calls", store.file
+        self.restore({})
+
+    def delta(self) -> Delta:
+        lines = Counter(self._file.read_text().split("\n")[:-1])  # the last one may be half written
+        return {(self._table, it): 1 if json.loads(it).get("idempotency") else n for it, n in lines.items()}
+
+    def restore(self, wanted: Delta) -> None:
+        self._file.write_text("".join(f"{line}\n" * count for (_, line), count in wanted.items()))
+
+    def changes(self, delta: Delta) -> Iterator[Change]:
+        for (table, line), count in delta.items():
+            call = json.loads(line)
+            old, new = (None, call) if count > 0 else (call, None)
+            yield from [Change(table, call["call"], old, new, "stub")] * abs(count)
+
+    def close(self) -> None:
+        pass
+
+
+class Folder:
+    """The files of a folder, such as cookie jars. They are reset, but not judged. Folders and links in it stay."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._start = self._files()
+
+    def _files(self) -> Delta:
+        files = (it for it in self._path.rglob("*") if it.is_file() and not it.is_symlink())
+        return {(str(it), (it.read_bytes(), it.stat().st_mode)): 1 for it in files}
+
+    def delta(self) -> Delta:
+        return minus(self._files(), self._start)
+
+    def restore(self, wanted: Delta) -> None:
+        for (name, (content, mode)), count in sorted(
+            minus(wanted, self.delta()).items(), key=lambda it: it[1]
+        ):
+            if count < 0:
+                Path(name).unlink()
+            else:
+                Path(name).parent.mkdir(parents=True, exist_ok=True)
+                Path(name).write_bytes(content)
+                Path(name).chmod(mode)
+
+    def changes(self, delta: Delta) -> tuple[()]:
+        return ()
+
+    def close(self) -> None:
+        pass

@@ -1,0 +1,99 @@
+"""A client of PostgreSQL for plain queries, so that reading a store needs no driver."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+import secrets
+import socket
+from collections.abc import Mapping
+from typing import Any
+
+from crosswind.harness.explore.state.tracker import ANSWER_S, Store, StoreError
+
+
+class Refused(StoreError):
+    """An error of the server. Its details are left out, since they quote rows."""
+
+    def __init__(self, body: bytes) -> None:
+        fields = {it[:1]: it[1:].decode(errors="replace") for it in body.split(b"\0")}
+        super().__init__(fields.get(b"M", ""))
+        self.code = fields.get(b"C", "")
+
+
+class Connection:
+    def __init__(self, store: Store, database: str, settings: Mapping[str, str]) -> None:
+        self._socket = socket.create_connection(store.address, ANSWER_S)
+        self._reader = self._socket.makefile("rb")
+        try:
+            self._log_in(
+                store.user or "postgres", store.password.encode(), {"database": database, **settings}
+            )
+        except BaseException:
+            self.close()
+            raise
+
+    def query(self, statements: str) -> list[list[Any]]:
+        """Return the rows of all statements, with each value as text or None."""
+        self._send(b"Q", statements.encode(errors="surrogateescape") + b"\0")
+        return self._rows()
+
+    def close(self) -> None:
+        self._reader.close()
+        self._socket.close()
+
+    def _log_in(self, user: str, password: bytes, settings: Mapping[str, str]) -> None:
+        words = "".join(f"{name}\0{value}\0" for name, value in {"user": user, **settings}.items())
+        self._send(b"", b"\0\3\0\0" + words.encode() + b"\0")
+        first = b"n=,r=" + secrets.token_hex().encode()
+        while (message := self._receive()) != (b"R", bytes(4)):
+            kind, method, data = message[0], int.from_bytes(message[1][:4]), message[1][4:]
+            if kind == b"E":
+                raise Refused(message[1])
+            if method == 3:
+                self._send(b"p", password + b"\0")
+            elif method == 5:
+                inner = hashlib.md5(password + user.encode()).hexdigest().encode()
+                self._send(b"p", b"md5%b\0" % hashlib.md5(inner + data).hexdigest().encode())
+            elif method == 10:
+                self._send(b"p", b"SCRAM-SHA-256\0" + (len(first) + 3).to_bytes(4) + b"n,," + first)
+            elif method == 11:
+                self._send(b"p", _scram_proof(password, first, data))
+            elif method != 12:
+                raise StoreError("it asks for a kind of login other than a password; allow scram-sha-256")
+        self._rows()
+
+    def _rows(self) -> list[list[Any]]:
+        rows, error = [], None
+        while (message := self._receive())[0] != b"Z":
+            kind, body = message
+            if kind == b"E":
+                error = Refused(body)
+            elif kind == b"D":
+                row, at = list[Any](), 2
+                while at < len(body):
+                    size, at = int.from_bytes(body[at : at + 4], signed=True), at + 4
+                    row.append(None if size < 0 else body[at : at + size].decode(errors="surrogateescape"))
+                    at += max(size, 0)
+                rows.append(row)
+        if error:
+            raise error
+        return rows
+
+    def _send(self, kind: bytes, body: bytes) -> None:
+        self._socket.sendall(kind + (len(body) + 4).to_bytes(4) + body)
+
+    def _receive(self) -> tuple[bytes, bytes]:
+        if len(head := self._reader.read(5)) < 5:
+            raise ConnectionError("the server closed the connection")
+        return head[:1], self._reader.read(int.from_bytes(head[1:]) - 4)
+
+
+def _scram_proof(password: bytes, first: bytes, challenge: bytes) -> bytes:
+    """Return the client's final message of RFC 5802."""
+    said = {it[:1]: it[2:] for it in challenge.split(b",")}
+    salted = hashlib.pbkdf2_hmac("sha256", password, base64.b64decode(said[b"s"]), int(said[b"i"]))
+    key, final = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + said[b"r"]
+    signature = hmac.digest(hashlib.sha256(key).digest(), b",".join((first, challenge, final)), "sha256")
+    return final + b",p=" + base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True)))

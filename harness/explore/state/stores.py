@@ -1,0 +1,152 @@
+"""All stores of a running application: their state, their snapshots and their reset."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Self
+from urllib.parse import unquote
+
+from crosswind.harness.explore.state import mysql, postgres, redis
+from crosswind.harness.explore.state.files import Calls, Folder
+from crosswind.harness.explore.state.tracker import Delta, Remarks, State, Store, StoreError, Tracker, minus
+from crosswind.harness.scripted import App
+from crosswind.system.description import Description
+from crosswind.system.servers import External, Kafka, Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis, Stub
+
+_SESSION_ID = re.compile(r"[\w-]{16,}")
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """The stores at one moment. It holds only what differs from the start, which is also its `state`."""
+
+    deltas: tuple[Delta, ...] = field(repr=False)
+    state: State = ()
+
+
+def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
+    """Return the stores among the roles of a running system. Raises StoreError if a role ran already."""
+    stores = []
+    for name, role in _roles(app, skip):
+        if isinstance(role, External):
+            raise StoreError(
+                f"{name} runs already, and a reset would delete its data; let Crosswind start a"
+                ' "postgres", "mysql" or "redis" in its place, and load a dump into that'
+            )
+        if isinstance(role, Stub):
+            stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
+        elif isinstance(role, (Postgres, MySQL, Redis)):
+            address = app.address(name, direct=True)
+            at = address.host, address.port
+            if isinstance(role, Postgres):
+                stores.append(Store(name, "postgres", at, role.user))
+            elif isinstance(role, MySQL):
+                stores.append(Store(name, "mysql", at, "root"))
+            else:
+                words = [*map(str, role.arguments), "--requirepass", ""]
+                stores.append(Store(name, "redis", at, password=words[words.index("--requirepass") + 1]))
+    return stores
+
+
+def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
+    """Return a gap for each ready-made role that keeps data which `Stores` cannot read."""
+    unread = (name for name, role in _roles(app, skip) if isinstance(role, (Kafka, Minio, MongoDB, RabbitMQ)))
+    return [f"{name}: its data is neither read nor reset" for name in unread]
+
+
+def _roles(app: App, skip: Collection[str]) -> list[tuple[str, object]]:
+    parts = Description.of(app.system).instantiated().parts
+    return [(name, part.source) for name, part in parts.items() if name not in skip]
+
+
+class Stores:
+    """Tracks stores from the start of a `with` block on. Only one such block may be open on a store.
+
+    folders: are reset with the stores, but are no part of a state
+    gaps:    what cannot be read or reset. notes: what else a user should know. Both grow during the block
+    """
+
+    def __init__(self, stores: Sequence[Store], folders: Iterable[Path] = ()) -> None:
+        self._stores, self._folders, self._remarks = stores, [*folders], Remarks()
+        self._trackers: list[tuple[str, Tracker]] = []
+        self._ids: dict[str, set[str]] = defaultdict(set)
+        self.gaps, self.notes = self._remarks.gaps, self._remarks.notes
+        self.start = self._origin = Snapshot(())
+
+    def __enter__(self) -> Self:
+        try:
+            for store in self._stores:
+                with _named(store.name):
+                    self._trackers += [(store.name, it) for it in self._open(store)]
+            self._trackers += [(it.name, Folder(it)) for it in self._folders]
+        except BaseException:
+            self.__exit__()
+            raise
+        self.start = self._origin = Snapshot(tuple({} for _ in self._trackers))
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        while self._trackers:
+            self._trackers.pop()[1].close()
+
+    def _open(self, store: Store) -> Sequence[Tracker]:
+        has_twin = sum(it.kind in ("postgres", "mysql") for it in self._stores) > 1
+        prefix = f"{store.name}." if has_twin else ""
+        if store.kind == "postgres":
+            return postgres.databases(store, prefix, self._remarks)
+        if store.kind == "mysql":
+            return [mysql.Server(store, prefix, self._remarks)]
+        if store.kind == "redis":
+            return [redis.Keys(store)]
+        return [Calls(store)]
+
+    def read(self, since: Snapshot | None = None) -> State:
+        """Return what has been committed since a snapshot; by default since the one of the last reset."""
+        return self._state(self._deltas(), since or self._origin)
+
+    def snapshot(self) -> Snapshot:
+        deltas = self._deltas()
+        return Snapshot(deltas, self._state(deltas, self.start))
+
+    def reset(self, snapshot: Snapshot | None = None) -> None:
+        """Restore the rows of any snapshot, by default of the start. Connections stay open, and sequences run on."""
+        self._origin = snapshot or self.start
+        for (name, tracker), wanted in zip(self._trackers, self._origin.deltas, strict=True):
+            with _named(name):
+                tracker.restore(wanted)
+
+    def tables_named_by(self, cookies: Iterable[str]) -> set[str]:
+        """Return the tables in which a part of a cookie, or its hash, is the key of a row that was seen to change."""
+        parts = {part for it in cookies for part in _SESSION_ID.findall(unquote(it))}
+        parts |= {hashlib.sha256(it.encode()).hexdigest() for it in parts}
+        return {table for table, ids in self._ids.items() if any(part in it for it in ids for part in parts)}
+
+    def _deltas(self) -> tuple[Delta, ...]:
+        deltas = []
+        for name, tracker in self._trackers:
+            with _named(name):
+                deltas.append(tracker.delta())
+        return tuple(deltas)
+
+    def _state(self, deltas: Sequence[Delta], since: Snapshot) -> State:
+        parts = zip(self._trackers, deltas, since.deltas, strict=True)
+        changes = [it for (_, tracker), now, then in parts for it in tracker.changes(minus(now, then))]
+        for it in changes:
+            # Elsewhere a cookie may equal a column of a row that matters, such as a user's token.
+            row = str(it.new or it.old) if "session" in it.table.lower() else ""
+            self._ids[it.table].update(_SESSION_ID.findall(f"{it.key} {row}"))
+        return tuple(sorted(changes, key=lambda it: (it.table, it.key, str(it.old), str(it.new))))
+
+
+@contextmanager
+def _named(name: str) -> Iterator[None]:
+    try:
+        yield
+    except (OSError, StoreError) as error:
+        raise StoreError(f"cannot read or reset {name}: {' '.join(str(error).split())}") from None

@@ -1,0 +1,128 @@
+"""What all kinds of stores have in common.
+
+A tracker describes its store as a delta: how many copies of each row it has gained or lost since the tracker was
+made. Deltas can be subtracted, so any two snapshots can be compared, and either can be restored. They need no keys
+and no order of changes.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, Literal, Protocol
+
+Kind = Literal["postgres", "mysql", "redis", "stub"]
+Row = Mapping[str, Any]
+# {(table, a row in the tracker's own exact spelling): the copies gained, or lost if negative}
+Delta = dict[tuple[str, Any], int]
+
+ANSWER_S = 120.0
+# How long a reset waits for an open transaction before it ends that transaction's connection.
+PATIENCE_S = 2.0
+
+
+class StoreError(Exception):
+    """A store that cannot be read or reset. The message is one line."""
+
+
+@dataclass(frozen=True)
+class Store:
+    """A store that Crosswind has started, at an address that leads past the proxies.
+
+    database: the one to log in to; all databases of the server are read. file: where a stub notes its calls
+    """
+
+    name: str
+    kind: Kind
+    address: tuple[str, int] = ("", 0)
+    user: str = ""
+    password: str = field(default="", repr=False)
+    database: str = ""
+    file: Path | None = None
+
+
+@dataclass(frozen=True)
+class Change:
+    """One row before and after; None if it did not exist. It may hold secrets, so print it only through `show`.
+
+    key: the values of its primary key. store: the kind of its store. expires: whether it is a key with a time to live
+    """
+
+    table: str
+    key: str = field(repr=False)
+    old: Row | None = field(repr=False)
+    new: Row | None = field(repr=False)
+    store: str = ""
+    expires: bool = False
+
+
+State = tuple[Change, ...]
+
+
+@dataclass
+class Remarks:
+    """What a user must know of the stores. A gap is something that cannot be read or reset."""
+
+    gaps: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def gap(self, text: str) -> None:
+        if text not in self.gaps:
+            self.gaps.append(text)
+
+    def note(self, text: str) -> None:
+        if text not in self.notes:
+            self.notes.append(text)
+
+    def altered(self, table: str) -> str:
+        """Note the gap of a table whose columns have changed, and return it."""
+        text = f"the table `{table}` was altered or dropped, which no reset undoes; run all migrations first"
+        self.gap(text)
+        return text
+
+    def ended(self, store: Store) -> None:
+        self.note(f"{store.name}: a transaction stayed open and blocked a reset, so its connection was ended")
+
+
+class Tracker(Protocol):
+    def delta(self) -> Delta:
+        """Return what has been committed since the start."""
+
+    def restore(self, wanted: Delta) -> None:
+        """Change the store so that this is its delta."""
+
+    def changes(self, delta: Delta) -> Iterable[Change]:
+        """Spell out a delta."""
+
+    def close(self) -> None: ...
+
+
+def add(delta: Delta, rows: Iterable[tuple[tuple[str, Any], int]], sign: int = 1) -> Delta:
+    """Add copies of rows to a delta, and return it."""
+    for row, count in rows:
+        if total := delta.pop(row, 0) + sign * count:
+            delta[row] = total
+    return delta
+
+
+def minus(one: Delta, other: Delta) -> Delta:
+    return add(dict(one), other.items(), -1)
+
+
+def by_table(delta: Delta) -> dict[str, dict[Any, int]]:
+    tables: dict[str, dict[Any, int]] = defaultdict(dict)
+    for (table, row), count in delta.items():
+        tables[table][row] = count
+    return tables
+
+
+def paired(table: str, key: Sequence[str], rows: Iterable[tuple[Row, int]], store: Kind) -> Iterator[Change]:
+    """Yield a table's changes. A lost and a gained row with one key are an update; without a key there are none."""
+    sides: dict[str, tuple[list[Row], list[Row]]] = defaultdict(lambda: ([], []))
+    for row, count in rows:
+        sides[",".join(str(row[column]) for column in key or row)][count > 0].extend([row] * abs(count))
+    for at, (lost, gained) in sides.items():
+        while lost or gained:
+            yield Change(table, at, lost.pop() if lost else None, gained.pop() if gained else None, store)

@@ -1,0 +1,86 @@
+"""A stand-in for another company's HTTP API, as a role. This file is also its program."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Sequence
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.parse import parse_qsl
+
+from crosswind.system.interface import Node
+
+
+class Stub:
+    """An HTTP server at http://{ROLE} that answers each POST, PUT, PATCH and DELETE with 200, and notes the call.
+
+    files: a folder. The file at a request's path is the reply, also to a GET; without one, the reply is {}
+    """
+
+    CALLS = "calls.jsonl"
+    ports = {"http": 8099}
+
+    def __init__(self, files: str | Path | None = None, *, port: int = 8099) -> None:
+        self.files, self.ports = Path(files).resolve() if files else None, {"http": port}
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
+        at = node.listen["http"]
+        # -P keeps this folder, whose files are named like libraries, out of the path of imports.
+        return [sys.executable, "-P", __file__, at.host, at.port, self.files or node.directory / "none"]
+
+
+class _Handler(SimpleHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_GET(self) -> None:
+        file = Path(self.translate_path(self.path))
+        is_served = file.is_file() and "/." not in f"/{file.relative_to(self.directory)}"
+        body = file.read_bytes() if is_served else b"{}"
+        self.send_response(200)
+        self.send_header(
+            "Content-Type", self.guess_type(file) if is_served and file.suffix else "application/json"
+        )
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
+
+    def do_POST(self) -> None:
+        if (data := self._body()) is None:
+            self.close_connection = True
+            return
+        text = data.decode(errors="backslashreplace")
+        fields = parse_qsl(text) if "x-www-form-urlencoded" in self.headers.get("Content-Type", "") else []
+        is_form = fields and len(dict(fields)) == text.count("&") + 1 and text[0] not in "[{"
+        call = {"call": f"{self.command} {self.path}", "body": dict(fields) if is_form else text}
+        if key := self.headers.get("Idempotency-Key") or self.headers.get("X-Idempotency-Key"):
+            call["idempotency"] = key
+        with Path(Stub.CALLS).open("ab", buffering=0) as calls:
+            calls.write(json.dumps(call).encode() + b"\n")
+        self.do_GET()
+
+    do_HEAD = do_GET  # noqa: N815
+    do_PUT = do_PATCH = do_DELETE = do_POST  # noqa: N815
+
+    def _body(self) -> bytes | None:
+        """Return the request's body, or None if it was cut off."""
+        if "chunked" not in self.headers.get("Transfer-Encoding", "").lower():
+            size = int(self.headers.get("Content-Length") or 0)
+            return data if len(data := self.rfile.read(size)) == size else None
+        data = b""
+        while line := self.rfile.readline():
+            size = int(line.partition(b";")[0], 16)
+            data += self.rfile.read(size + 2)[:size]
+            if not size:
+                return data
+        return None
+
+
+if __name__ == "__main__":
+    ThreadingHTTPServer.request_queue_size = 128
+    ThreadingHTTPServer(
+        (sys.argv[1], int(sys.argv[2])), partial(_Handler, directory=sys.argv[3])
+    ).serve_forever()

@@ -1,0 +1,97 @@
+"""Masks, differences, and rows without their secrets."""
+
+import json
+import random
+import uuid
+from base64 import urlsafe_b64encode
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from crosswind.harness.explore.state import Change, Masks, differences, show
+
+
+def new(table="charges", **row):
+    return Change(table, "", None, row)
+
+
+def at(**later):
+    return str(datetime.now(UTC) + timedelta(**later))
+
+
+def charge(draw, amount=5, note=None, days=30):
+    token = urlsafe_b64encode(draw.randbytes(18)).decode()
+    details = {"took": draw.random() ** 9, "amount": amount, str(draw.randrange(10**6)): "line", token: 1}
+    return new(
+        id=str(draw.randrange(10 ** draw.randrange(3, 9))),
+        ref=str(uuid.UUID(int=draw.getrandbits(128))),
+        link=f"pay {amount} at https://shop.test?t={token}",
+        details=json.dumps(details),
+        note=note,
+        until=at(days=days),
+    )
+
+
+def said(masks, got, wanted):
+    return [*map(str, differences(masks.view(got), masks.view(wanted)))]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_what_varies_is_masked_and_the_rest_still_counts(seed):
+    draw, masks = random.Random(seed), Masks()
+    masks.learn([(charge(draw),) for _ in range(3)])
+    assert masks.listed() == ["charges.details.took", "charges.id", "charges.link", "charges.ref"]
+    usual = (charge(draw),)
+    for _ in range(10):
+        assert said(masks, (charge(draw),), usual) == []
+    assert said(masks, (charge(draw, amount=6),), usual) == ["`charges` differs in `details.amount`"]
+    assert said(masks, (charge(draw, note=""),), usual) == ["`charges` differs in `note`"]
+    assert said(masks, (charge(draw, days=60),), usual) == ["`charges` differs in `until`"]
+    assert said(masks, (charge(draw), charge(draw)), usual) == ["`charges` has the row twice"]
+    assert said(masks, (), usual) == ["`charges` lacks a row"]
+    assert said(masks, usual, ()) == ["`charges` has an extra row"]
+
+
+def test_runs_with_other_numbers_of_rows_mask_nothing():
+    masks = Masks()
+    masks.learn([(new(amount="5"),), (new(amount="5"), new(amount="5"))])
+    assert masks.listed() == []
+
+
+def test_a_touch_only_renews_times():
+    old = {"id": "1", "seen": at(days=-9), "paid": None, "until": at(days=3), "n": "1"}
+
+    def fact(**changed):
+        (it,) = Masks().view((Change("users", "1", old, old | changed),))
+        return it
+
+    assert fact(seen=at()).kind == "touch"
+    assert {fact(paid=at()).kind, fact(until=at(days=33)).kind} == {"update"}
+    assert fact(seen=at(), n="2") == fact(n="2")
+    assert show(fact(n="2")) == "update id=1, n=2 (was 1)"
+
+
+@pytest.mark.parametrize(
+    ("table", "column", "value"),
+    [
+        ("users", "password", "hunter2"),
+        ("users", "pw", "$2b$12$hunter2.abc/def"),
+        ("users", "settings", '{"smtp": {"apiKey": "hunter2"}}'),
+        ("users", "settings", '{"Xq7hunter2Lm9Vb3Tn4Ys": 1}'),
+        ("users", "link", "https://shop.test/reset/9fhunter2Kq81LmZx04Pw"),
+        ("django_session", "data", "hunter2"),
+        ("web_sessions", "id", "hunter2"),
+        ("cache:sess:#", "key", "sess:hunter2"),
+    ],
+)
+def test_secrets_are_hidden(table, column, value):
+    old = {column: value, "n": "7"}
+    for change in (Change(table, value, None, old), Change(table, value, old, old | {"n": "8"})):
+        (difference,) = differences(Masks().view((change,)), Masks().view(()))
+        assert "hunter2" not in f"{difference} {difference!r} {difference.rows()}"
+        assert "n=" in difference.rows()[0]
+
+
+def test_plain_values_are_shown_on_one_line():
+    (fact,) = Masks().view((new(status="awaiting_confirmation_email", note="a\n\x1b[2J", paid=None),))
+    assert show(fact) == "insert status=awaiting_confirmation_email, note=a \\x1b[2J, paid=NULL"

@@ -1,0 +1,412 @@
+"""Reading and resetting real stores, compared with full dumps."""
+
+import random
+import urllib.request
+from collections import Counter
+from contextlib import closing, suppress
+from dataclasses import replace
+
+import psycopg
+import pymysql
+import pytest
+import redis
+
+import crosswind
+from crosswind.harness.explore.state import StoreError, Stores, stores_of
+from crosswind.system.servers import Stub
+from tests.systems.protocols.test_bugs_by_name import installed
+
+pytestmark = [pytest.mark.slow, pytest.mark.systems]
+TEXTS = [
+    "",
+    "a",
+    "A",
+    "a ",
+    "it's",
+    'say "x", (y)',
+    "back\\slash",
+    "ü☃",
+    '{"b": 1,  "a": null}',
+    "null",
+    None,
+]
+
+
+@pytest.fixture(scope="module")
+def app():
+    roles = {
+        "pg": installed(crosswind.Postgres(fsync="off"), "postgresql"),
+        "my": installed(crosswind.MySQL(innodb_flush_log_at_trx_commit=2), "mariadb"),
+        "cache": installed(crosswind.Redis("--requirepass", "sesame", "--appendfsync", "no"), "redis"),
+        "provider": Stub(),
+    }
+    with crosswind.start(**roles) as app:
+        yield app
+
+
+def only(app, name, **other):
+    return Stores([replace(it, **other) for it in stores_of(app) if it.name == name])
+
+
+class Sql:
+    def run(self, statement, *values):
+        with self.db.cursor() as cursor:
+            cursor.execute(statement, values or None)
+            return cursor.fetchall() if cursor.description else None
+
+    def close(self):
+        self.db.close()
+
+    def change(self, draw):
+        id, other, text = draw.randrange(1, 9), draw.randrange(1, 9), draw.choice(TEXTS)
+        statement = draw.choice(
+            [
+                ("insert into parent (id, name, ratio) values (%s, %s, %s)", id, text, draw.random()),
+                ("insert into child (parent, note) values (%s, %s)", id, text),
+                ("insert into child (parent, note) values (%s, %s)", other, text),
+                ("insert into leaf select id, %s from child", id),
+                ("insert into bag (n, t) values (%s, %s), (%s, %s)", id % 2, text, id % 2, text),
+                ("update parent set name = %s, data = %s where id <= %s", text, draw.randbytes(3), id),
+                ("update parent set id = %s where id = %s", id, other),
+                ("update child set note = %s, parent = %s where parent = %s", text, id, other),
+                ("update bag set t = %s where n = %s", text, id % 2),
+                ("delete from parent where id = %s", id),
+                ("delete from bag where t = %s", text),
+                ("truncate bag",),
+                *self.more(id, text),
+            ]
+        )
+        self.run("begin")
+        with suppress(psycopg.IntegrityError, pymysql.IntegrityError):
+            self.run(*statement)
+        self.run("commit" if draw.random() < 0.9 else "rollback")
+
+
+class Pg(Sql):
+    name = "pg"
+
+    def __init__(self, app, database="postgres"):
+        self.db = psycopg.connect(
+            f"postgresql://postgres@{app.address('pg', direct=True)}/{database}", autocommit=True
+        )
+
+    def create(self):
+        self.run("""
+            drop schema if exists public, "Odd one" cascade; create schema public; create schema "Odd one";
+            set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'; set bytea_output = 'escape';
+            create table parent (id int primary key, name text, ratio float4, data bytea, t json default '{"a":  1}',
+                at timestamptz default now(), twice int generated always as (2 * id) stored, tags text[] default '{a,"b c"}');
+            create table child (id int generated always as identity primary key, note text,
+                parent int references parent on delete cascade on update cascade);
+            create table leaf (child int references child on delete cascade, n int, primary key (child, n));
+            create table bag (n int, t text);
+            create table "Odd one"."a'b" (n int, t text) partition by list (n);
+            create table low partition of "Odd one"."a'b" for values in (1, 2, 3);
+            create table "Odd one".high partition of "Odd one"."a'b" default;
+            create unlogged table quick (n int);
+            create function note() returns trigger language plpgsql as
+                $$ begin insert into bag values (7, new.note); new.note = new.note || '!'; return new; end $$;
+            create trigger note before insert on child for each row execute function note()""")
+
+    def more(self, id, text):
+        return [
+            ("""insert into "Odd one"."a'b" values (%s, %s)""", id, text),
+            ("""update "Odd one"."a'b" set n = %s""", id),
+            ("insert into quick values (%s)", id),
+            ("truncate parent, quick cascade",),
+        ]
+
+    def dump(self):
+        tables = ["parent", "child", "leaf", "bag", "low", '"Odd one".high', "quick"]
+        return Counter(
+            (it.replace('"', ""), row) for it in tables for (row,) in self.run(f"select x::text from {it} x")
+        )
+
+
+class My(Sql):
+    name = "my"
+
+    def __init__(self, app):
+        at = app.address("my", direct=True)
+        self.db = pymysql.connect(host=at.host, port=at.port, user="root", database="test", autocommit=True)
+
+    def create(self):
+        for statement in """
+            drop database if exists crosswind; drop database test; create database test; use test; set time_zone = '+09:00';
+            create table parent (id int primary key, name varchar(40), ratio float, data blob, flags bit(3) default 5,
+                at timestamp(3) default now(3) on update now(3), twice int as (2 * id) stored);
+            create table child (id int auto_increment primary key, note text, parent int,
+                foreign key (parent) references parent (id) on delete cascade on update cascade);
+            create table leaf (child int, n int, primary key (child, n),
+                foreign key (child) references child (id) on delete cascade);
+            create table orphan (name varchar(40) primary key, parent int,
+                foreign key (parent) references parent (id) on delete set null on update set null);
+            create table bag (n int, t varchar(40), f double default 0.1);
+            create table old (n int) engine MyISAM;
+            create trigger note before insert on child for each row set new.note = concat(new.note, '!');
+            create trigger audit after insert on child for each row insert into bag (n, t) values (7, left(new.note, 9))
+            """.split(";"):
+            self.run(statement)
+
+    def more(self, id, text):
+        return [
+            ("replace into orphan values (%s, %s)", text or "-", id),
+            ("replace into parent (id) values (%s)", id),
+            ("insert into old values (%s)", id),
+        ]
+
+    def dump(self):
+        tables = ["parent", "child", "leaf", "orphan", "bag", "old"]
+        exact = {"parent": ", ratio + 0e0"}
+        return Counter(
+            (it, row) for it in tables for row in self.run(f"select *{exact.get(it, '')} from {it}")
+        )
+
+
+class Cache:
+    name = "cache"
+
+    def __init__(self, app):
+        at = app.address("cache", direct=True)
+        self.dbs = [redis.Redis(at.host, at.port, db, "sesame", protocol=2) for db in (0, 3)]
+
+    def close(self):
+        for it in self.dbs:
+            it.close()
+
+    def create(self):
+        self.dbs[0].flushall()
+
+    def change(self, draw):
+        key, value = draw.choice([b"a", b"b", b"c", b"d", b"\xff"]), draw.choice([b"x", b"y", b"\xfe"])
+        commands = [
+            *(
+                ("SET", key, value),
+                ("SET", key, value, "EX", 100),
+                ("RPUSH", key, value),
+                ("SADD", key, value),
+            ),
+            *(("HSET", key, value, key), ("ZADD", key, draw.random(), value), ("XADD", "s", "*", key, value)),
+            *(("XGROUP", "CREATE", "s", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")),
+            *(("DEL", key), ("PERSIST", key), ("RENAME", key, "d"), ("MOVE", key, 3), ("PEXPIRE", key, 0)),
+        ]
+        with suppress(redis.ResponseError):
+            draw.choice(self.dbs).execute_command(
+                *draw.choice([*commands * 3, ("FLUSHDB",), ("SWAPDB", 0, 3)])
+            )
+
+    def dump(self):
+        read = {
+            b"string": lambda db, key: db.get(key),
+            b"list": lambda db, key: db.lrange(key, 0, -1),
+            b"set": lambda db, key: sorted(db.smembers(key)),
+            b"hash": lambda db, key: sorted(db.hgetall(key).items()),
+            b"zset": lambda db, key: db.zrange(key, 0, -1, withscores=True),
+            b"stream": lambda db, key: (db.xrange(key), [it["pending"] for it in db.xinfo_groups(key)]),
+        }
+        return Counter(
+            (
+                f"{name}:{key.decode(errors='backslashreplace')}",
+                repr((db.type(key), read[db.type(key)](db, key), db.ttl(key) > 0)),
+            )
+            for name, db in zip(("cache", "cache/3"), self.dbs, strict=True)
+            for key in db.keys()
+        )
+
+
+@pytest.mark.parametrize("kind", [Pg, My, Cache])
+def test_random_changes_are_read_and_any_snapshot_comes_back(app, kind, seed=1, rounds=40):
+    draw = random.Random(seed)
+    with closing(kind(app)) as db:
+        db.create()
+        for _ in range(40):
+            db.change(draw)
+        with only(app, kind.name) as stores:
+            origin = db.dump()
+            kept, tables = [(stores.start, origin)], set()
+            for _ in range(rounds):
+                for _ in range(draw.randrange(8)):
+                    db.change(draw)
+                if draw.random() < 0.7:
+                    state, now = stores.read(), db.dump()
+                    assert Counter(it.table for it in state if it.new) == Counter(
+                        t for t, _ in (now - origin).elements()
+                    )
+                    assert Counter(it.table for it in state if it.old) == Counter(
+                        t for t, _ in (origin - now).elements()
+                    )
+                    kept.append((stores.snapshot(), now))
+                    tables |= {it.table for it in state}
+                if draw.random() < 0.5:
+                    snapshot, origin = draw.choice(kept)
+                    stores.reset(snapshot)
+                    assert db.dump() == origin
+                    assert stores.read() == ()
+            assert len(tables) >= 5
+            assert stores.gaps == stores.notes == []
+    assert app.exchanges() == []
+
+
+@pytest.fixture(params=[Pg, My])
+def db(request, app):
+    with closing(request.param(app)) as db:
+        db.create()
+        db.run("insert into parent (id, name) values (1, 'a'), (2, 'b')")
+        yield db
+
+
+def test_an_update_has_its_key_and_both_rows_and_sequences_run_on(app, db):
+    last_id = "select lastval()" if db.name == "pg" else "select last_insert_id()"
+    with only(app, db.name) as stores:
+        db.run("update parent set name = %s where id = 2", 'a "b", \\c')
+        (change,) = stores.read()
+        assert (change.table, change.key, change.old["name"]) == ("parent", "2", "b")
+        assert (change.new["name"], change.new["ratio"]) == ('a "b", \\c', None)
+        for id in (1, 2):
+            stores.reset()
+            db.run("insert into child (parent, note) values (1, 'x')")
+            assert db.run(last_id)[0][0] == id
+            assert [it.table for it in stores.read()] == [
+                "bag",
+                "child",
+            ]  # the application's trigger still works
+
+
+def test_writers_do_not_wait_for_each_other_and_an_open_transaction_is_ended(app, db, monkeypatch):
+    monkeypatch.setattr(
+        f"crosswind.harness.explore.state.{'postgres' if db.name == 'pg' else 'mysql'}.PATIENCE_S", 1
+    )
+    before = db.dump()
+    with only(app, db.name) as stores, closing(type(db)(app)) as slow:
+        slow.run("begin")
+        slow.run("update parent set name = 'late' where id = 1")
+        db.run("set lock_timeout = 1000" if db.name == "pg" else "set innodb_lock_wait_timeout = 1")
+        db.run("update parent set name = 'now' where id = 2")
+        assert [it.key for it in stores.read()] == ["2"]
+        stores.reset()
+        with pytest.raises((psycopg.OperationalError, pymysql.OperationalError)):
+            slow.run("commit")
+        assert db.dump() == before
+        assert "stayed open" in stores.notes[0]
+
+
+def test_a_new_table_is_read_and_emptied_and_an_altered_one_is_a_gap(app, db):
+    with only(app, db.name) as stores:
+        db.run("create table late (n int)")
+        db.run("insert into late values (1), (1)")
+        assert [(it.table, it.new) for it in stores.read()] == [("late", {"n": "1"})] * 2
+        stores.reset()
+        assert not db.run("select * from late")
+        assert not stores.gaps
+        db.run("alter table parent add more int")
+        stores.read()
+        assert "`parent` was altered" in stores.gaps[0]
+        with pytest.raises(StoreError, match="`parent` was altered"):
+            stores.reset()
+
+
+@pytest.mark.parametrize("kind", [Pg, My, Cache])
+def test_changes_are_still_known_after_the_server_was_killed(app, kind):
+    draw = random.Random(2)
+    with closing(kind(app)) as db:
+        db.create()
+        db.run("set global innodb_flush_log_at_trx_commit = 1") if kind is My else None
+        before = db.dump()
+        with only(app, kind.name) as stores:
+            for _ in range(30):
+                db.change(draw)
+            with app.killed(kind.name):
+                pass
+            assert stores.read()
+            stores.reset()
+    with closing(kind(app)) as db:
+        assert db.dump() == before
+
+
+@pytest.mark.parametrize("method", ["scram-sha-256", "md5"])
+def test_postgres_with_a_password_and_two_databases(app, method):
+    with closing(Pg(app)) as db:
+        db.create()
+        db.run("create materialized view totals as select 1")
+        db.run("drop database if exists shop")
+        db.run("create database shop")
+        db.run(f"set password_encryption = '{method}'; drop role if exists {method[:3]}")
+        db.run(f"create role {method[:3]} superuser login password 'pä ss'")
+        rules = app.node("pg").directory / "hba.conf"
+        rules.write_text(f"host all {method[:3]} all {method}\n{rules.read_text()}")
+        db.run("select pg_reload_conf()")
+
+        def is_refused():
+            try:
+                with only(app, "pg", user=method[:3], password="wrong"):
+                    return False
+            except StoreError as error:
+                return "password authentication failed" in str(error)
+
+        app.eventually(is_refused)
+        with closing(Pg(app, "shop")) as shop:
+            shop.run("create table orders (n int)")
+            with only(app, "pg", user=method[:3], password="pä ss") as stores:
+                shop.run("insert into orders values (1)")
+                assert [it.table for it in stores.read()] == ["shop.orders"]
+                assert "materialized view" in stores.gaps[0]
+        db.run("drop database shop with (force)")
+        db.run(f"reassign owned by {method[:3]} to postgres")
+
+
+def test_mysql_as_a_plain_user_reads_tables_whole(app):
+    with closing(My(app)) as db:
+        db.create()
+        db.run("drop trigger note")
+        db.run("drop trigger audit")
+        db.run("create user if not exists shop identified by 'pw'")
+        db.run("grant all on test.* to shop")
+        with only(app, "my", user="shop", password="pw") as stores:
+            db.run("insert into parent (id) values (1)")
+            assert [it.key for it in stores.read()] == ["1"]
+            stores.reset()
+            assert not db.dump()
+            assert "read whole" in stores.notes[0]
+
+
+def test_a_reset_renews_times_to_live_and_a_cookie_names_its_table(app):
+    with closing(Cache(app)) as db:
+        db.create()
+        db.dbs[0].set("lock", 1, ex=100)
+        with only(app, "cache") as stores:
+            db.dbs[0].expire("lock", 5)
+            db.dbs[0].mset({"sess:Zk3_q9Xw-Lm2Vb7Tn4Ys": 1, "user:17": 1})
+            assert [it.table for it in stores.read()] == ["cache:sess:*", "cache:user:#"]
+            assert stores.tables_named_by(["s%3AZk3_q9Xw-Lm2Vb7Tn4Ys.signed", "17"]) == {"cache:sess:*"}
+            stores.reset()
+            assert db.dbs[0].ttl("lock") > 5
+
+
+def test_calls_to_a_stub_are_rows_and_a_folder_is_reset(app, tmp_path):
+    def call(**headers):
+        url = f"http://{app.address('provider', direct=True)}/charges"
+        urllib.request.urlopen(urllib.request.Request(url, b"amount=5", headers)).close()
+
+    (tmp_path / "jar").write_text("old")
+    with Stores([it for it in stores_of(app) if it.kind == "stub"], [tmp_path]) as stores:
+        for _ in range(2):
+            call()
+            call(**{"Idempotency-Key": "k"})
+        (tmp_path / "jar").write_text("new")
+        (tmp_path / "more").touch()
+        assert [(it.table, it.new["body"]) for it in stores.read()] == [
+            ("provider:calls", {"amount": "5"})
+        ] * 3
+        later = stores.snapshot()
+        stores.reset()
+        assert (stores.read(), [it.read_text() for it in tmp_path.iterdir()]) == ((), ["old"])
+        stores.reset(later)
+        call()
+        assert (len(stores.read()), (tmp_path / "jar").read_text()) == (1, "new")
+
+
+def test_a_store_that_ran_already_is_refused(app):
+    with crosswind.start(db=crosswind.External(app.address("pg", direct=True))) as other:
+        with pytest.raises(StoreError, match=r"db runs already.*load a dump"):
+            stores_of(other)
+        assert stores_of(other, skip=["db"]) == []
