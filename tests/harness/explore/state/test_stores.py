@@ -95,7 +95,8 @@ class Pg(Sql):
             drop schema if exists public, "Odd one" cascade; create schema public; create schema "Odd one";
             set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'; set bytea_output = 'escape';
             create table parent (id int primary key, name text, ratio float4, data bytea, t json default '{"a":  1}',
-                at timestamptz default now(), twice int generated always as (2 * id) stored, tags text[] default '{a,"b c"}');
+                at timestamptz default now(), twice int generated always as (2 * id) stored,
+                tags text[] default '{a,"b c"}');
             create table child (id int generated always as identity primary key, note text,
                 parent int references parent on delete cascade on update cascade);
             create table leaf (child int references child on delete cascade, n int, primary key (child, n));
@@ -131,8 +132,9 @@ class My(Sql):
         self.db = pymysql.connect(host=at.host, port=at.port, user="root", database="test", autocommit=True)
 
     def create(self):
-        for statement in """
-            drop database if exists crosswind; drop database test; create database test; use test; set time_zone = '+09:00';
+        statements = """
+            drop database if exists crosswind; drop database test; create database test; use test;
+            set time_zone = '+09:00';
             create table parent (id int primary key, name varchar(40), ratio float, data blob, flags bit(3) default 5,
                 at timestamp(3) default now(3) on update now(3), twice int as (2 * id) stored);
             create table child (id int auto_increment primary key, note text, parent int,
@@ -145,7 +147,8 @@ class My(Sql):
             create table old (n int) engine MyISAM;
             create trigger note before insert on child for each row set new.note = concat(new.note, '!');
             create trigger audit after insert on child for each row insert into bag (n, t) values (7, left(new.note, 9))
-            """.split(";"):
+            """
+        for statement in statements.split(";"):
             self.run(statement)
 
     def more(self, id, text):
@@ -210,7 +213,7 @@ class Cache:
                 repr((db.type(key), read[db.type(key)](db, key), db.ttl(key) > 0)),
             )
             for name, db in zip(("cache", "cache/3"), self.dbs, strict=True)
-            for key in db.keys()
+            for key in db.scan_iter()
         )
 
 
