@@ -33,7 +33,7 @@ from crosswind.checkers.words import asker, count, name_call, shown
 from crosswind.checkers.words import operation as operation_named
 
 NAME = "linearizability"
-FUNCTIONS = ("read", "write", "cas", "append")
+FUNCTIONS = ("read", "write", "cas", "delete", "append")
 # A run's objects are judged for so long at most.
 BUDGET_S = 60.0
 # Counterexamples are made small for so many objects; of the others it is said that there is one.

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 _Json = dict[str, Any]
+
+
+class Deletes(TypedDict):
+    """Whether a workload deleted. It did, unless there is a reason why not."""
+
+    method: str  # of the client
+    why_not: NotRequired[str]
+    unfit: NotRequired[bool]  # the client has the method, but it did not act as a delete
 
 
 class RunFacts(TypedDict, total=False):
@@ -45,6 +53,7 @@ class RunFacts(TypedDict, total=False):
     accounts: Any
     total_amount: int
     fill: _Json
+    deletes: dict[str, Deletes]  # of each workload that can delete
     rate: _Json
     load_s: _Json
     slow_connects: int

@@ -33,7 +33,7 @@ def name_call(call: Call) -> str:
     if not isinstance(op.value, list) or len(op.value) != 2:
         return label
     key, argument = op.value
-    if op.f == "read":
+    if op.f == "read" or (op.f == "delete" and argument is None):
         return f"{label} of {key}"
     if op.f == "cas" and isinstance(argument, list) and len(argument) == 2:
         return f"{label} of {key} from {shown(argument[0])} to {shown(argument[1])}"

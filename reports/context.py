@@ -40,7 +40,8 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
         calls = calls[-2:] if anomaly.kind == "stale-read" and _spans_crash(measured, calls[-2:]) else []
     if not calls:
         return None
-    proof, lacking, since = calls[0], calls[-1], "written"
+    proof, lacking = calls[0], calls[-1]
+    since = "deleted" if proof.invoke.f == "delete" else "written"
     if (
         checker == "set-full"
     ):  # it lists the add, the last read with the element if any, and a read without it
@@ -65,7 +66,7 @@ def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
     if "system" not in measured.history.facts or len(calls) < 2:
         return False
     write, read = (call.invoke for call in calls)
-    return (write.f in ("write", "cas") and read.f == "read") and any(
+    return (write.f in ("write", "cas", "delete") and read.f == "read") and any(
         "unsynced" in fault.does.harms and write.time_ns <= fault.inject_ns <= read.time_ns
         for fault in measured.faults
     )

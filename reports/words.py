@@ -181,7 +181,9 @@ def _described(call: Call) -> str:
         answered = answered[1]
     if f == "read":
         return f"read {_compact(key)}" + (f" → {_compact(answered)}" if call.type == "ok" else "")
-    if f == "cas" and isinstance(argument, list) and len(argument) == 2:
+    if f == "delete" and argument is None:
+        said = f"delete {_compact(key)}"
+    elif f == "cas" and isinstance(argument, list) and len(argument) == 2:
         said = f"cas {_compact(key)} from {_compact(argument[0])} to {_compact(argument[1])}"
     else:
         said = f"{f} {_compact(argument)} to {_compact(key)}"

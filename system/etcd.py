@@ -194,6 +194,9 @@ class Etcd(System):
         def write(self, key: str, value: int) -> None:
             self.post("kv/put", put(key, value))
 
+        def delete(self, key: str) -> None:
+            self.post("kv/deleterange", {"key": encode_text(key)})
+
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             if expected is None:
                 return self.put_if({key: new}, {key: {"target": "CREATE", "create_revision": "0"}})
@@ -201,6 +204,9 @@ class Etcd(System):
 
         def add(self, element: int) -> None:
             self.append("set", element)
+
+        def remove(self, element: int) -> None:
+            self.update(["set"], lambda old: {"set": [it for it in old["set"] or () if it != element]})
 
         def members(self) -> Any:
             return self.read("set") or []

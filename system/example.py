@@ -49,8 +49,8 @@ class Store(crosswind.System):
         An operation that returns has happened. Raise crosswind.Fail if it certainly did not happen. After an
         OSError or a timeout, nobody knows, and Crosswind takes both into account.
 
-        Its methods decide which workloads there are: read and write (and cas) for `register`, append and
-        read_list for `append`.
+        Its methods decide which workloads there are: read and write (and cas and delete) for `register`, append
+        and read_list for `append`.
         """
 
         def __init__(self, node, nodes):

@@ -138,6 +138,9 @@ class Galera(System):
         def add(self, element: int) -> None:
             self.sql("INSERT INTO elements VALUES (%s)", element)
 
+        def remove(self, element: int) -> None:
+            self.sql("DELETE FROM elements WHERE element = %s", element)
+
         def members(self) -> list[int]:
             return self.sql("SELECT element FROM elements")
 

@@ -70,7 +70,7 @@ class Minio(System):
             self.s3.put_object(Bucket=BUCKET, Key=key, Body=json.dumps(value))
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            """Read first, so that If-Match is sent only for an object that exists."""
+            """Read first, so that If-Match is sent only for an object that exists. A `delete` would spoil that."""
             return bool(self.read(key) == expected) and self.replace(key, expected, new)
 
         def append(self, key: str, element: int) -> None:
@@ -83,6 +83,9 @@ class Minio(System):
 
         def add(self, element: int) -> None:
             self.s3.put_object(Bucket=BUCKET, Key=f"set/{element}")
+
+        def remove(self, element: int) -> None:
+            self.s3.delete_object(Bucket=BUCKET, Key=f"set/{element}")
 
         def members(self) -> list[str]:
             pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=BUCKET, Prefix="set/")
@@ -107,6 +110,9 @@ class IfMatch(Minio):
     class Client(Minio.Client):
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             return self.replace(key, expected, new)
+
+        def delete(self, key: str) -> None:
+            self.s3.delete_object(Bucket=BUCKET, Key=key)
 
 
 def connect(node: Node) -> Any:

@@ -98,6 +98,9 @@ class MongoDb(System):
         def add(self, element: int) -> None:
             self.db.elements.insert_one({"_id": element})
 
+        def remove(self, element: int) -> None:
+            self.db.elements.delete_one({"_id": element})
+
         def members(self) -> Any:
             return self.db.elements.distinct("_id")
 
@@ -107,6 +110,9 @@ class MongoDb(System):
 
         def write(self, key: str, value: int) -> None:
             self.db.values.replace_one({"_id": key}, {"value": value}, upsert=True)
+
+        def delete(self, key: str) -> None:
+            self.db.values.delete_one({"_id": key})
 
         def append(self, key: str, element: int) -> None:
             self.db.values.update_one({"_id": key}, {"$push": {"value": element}}, upsert=True)

@@ -137,6 +137,10 @@ class Nats(System):
         def write(self, key: str, value: int) -> None:
             self.put(key, value)
 
+        def delete(self, key: str) -> None:
+            """Replace the value by an empty message, as the key-value store of NATS does."""
+            self.put(key, "")
+
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             value, sequence = self.look(key)
             return value == (None if expected is None else str(expected)) and self.put(key, new, sequence)
@@ -155,10 +159,14 @@ class Nats(System):
         def add(self, element: int) -> None:
             self.put(f"set.{element}", element)
 
+        def remove(self, element: int) -> None:
+            self.api("STREAM.PURGE", {"filter": f"{STREAM}.set.{element}"})
+
         def members(self) -> list[str]:
             """Return the last word of each subject below `set`.
 
             Subjects come in sorted pages. A concurrent add can repeat one on the next page, but cannot hide one.
+            A concurrent remove can, which makes the read look late.
             """
             subjects: list[str] = []
             while True:
@@ -196,14 +204,14 @@ class Nats(System):
                 raise Fail(f"before writing: {error}") from None
 
         def get(self, key: str) -> tuple[str | None, int]:
-            """Return (value, number of its message); (None, 0) if there is none."""
+            """Return (value, number of its message); (None, 0) if there is none. A deleted key has only a number."""
             try:
                 found = self.api("STREAM.MSG.GET", {"last_by_subj": f"{STREAM}.{key}"})["message"]
             except ApiError as error:
                 if error.code != NO_MESSAGE:
                     raise
                 return None, 0
-            return base64.b64decode(found.get("data", "")).decode(), found["seq"]
+            return base64.b64decode(found.get("data", "")).decode() or None, found["seq"]
 
         def put(self, key: str, value: object, after: int | None = None) -> bool:
             """Write a value; return False if the last message is no longer number `after`."""

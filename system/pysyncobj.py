@@ -91,6 +91,9 @@ class PySyncObj(System):
         def write(self, key: str, value: int) -> None:
             self.ask("put", key, value)
 
+        def delete(self, key: str) -> None:
+            self.ask("unset", key)
+
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             return bool(self.ask("cas", key, expected, new))
 
@@ -148,6 +151,10 @@ def serve(
         @replicated  # type: ignore[untyped-decorator]
         def append(self, key: str, element: int) -> None:
             self.values[key] = [*self.values.get(key, []), element]
+
+        @replicated  # type: ignore[untyped-decorator]
+        def unset(self, key: str) -> None:
+            self.values.pop(key, None)
 
     store = Store()
     files = {"journalFile": journal, "fullDumpFile": f"{journal}.dump"} if journal else {}

@@ -158,6 +158,9 @@ class Redis(_Maintained):
         def write(self, key: str, value: int) -> None:
             self.change("SET", key, value)
 
+        def delete(self, key: str) -> None:
+            self.change("DEL", key)
+
         def cas(self, key: str, expected: int | None, new: int) -> bool:
             return bool(self.change("EVAL", CAS, 1, key, "" if expected is None else expected, new))
 
@@ -181,6 +184,9 @@ class Redis(_Maintained):
 
         def add(self, element: int) -> None:
             self.change("SADD", "set", element)
+
+        def remove(self, element: int) -> None:
+            self.change("SREM", "set", element)
 
         def members(self) -> Any:
             return self.connection.ask("SMEMBERS", "set")
@@ -306,6 +312,9 @@ class Cluster(_Maintained):
         def write(self, key: str, value: int) -> None:
             self.ask("SET", key, value)
 
+        def delete(self, key: str) -> None:
+            self.ask("DEL", key)
+
         def append(self, key: str, element: int) -> None:
             self.ask("RPUSH", key, element)
 
@@ -314,6 +323,9 @@ class Cluster(_Maintained):
 
         def add(self, element: int) -> None:
             self.ask("SADD", f"set-{element % SET_PARTS}", element)
+
+        def remove(self, element: int) -> None:
+            self.ask("SREM", f"set-{element % SET_PARTS}", element)
 
         def members(self) -> list[bytes]:
             return [element for part in range(SET_PARTS) for element in self.ask("SMEMBERS", f"set-{part}")]

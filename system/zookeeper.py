@@ -33,6 +33,9 @@ PERSISTENT, EPHEMERAL, SEQUENTIAL = 0, 1, 2
 SESSION_MS = 3000
 # How often an update is tried again whose guard failed, since another client was faster.
 ATTEMPTS = 20
+# A node that is deleted and created again counts its versions from 0, so a version alone does not show that it is
+# unchanged. Each delete therefore also changes this node, which a compare-and-set checks.
+DELETIONS = "deletions"
 # kazoo warns of each lost connection, which the history shows already.
 LOG = logging.Logger("kazoo", logging.ERROR)
 
@@ -93,7 +96,7 @@ class Zookeeper(System):
     def prepare(self, nodes: Sequence[Node]) -> None:
         client = self.Client(nodes[0], nodes)
         try:
-            for name, value in {"set": None, "queue": None, "ids": None, **ACCOUNTS}.items():
+            for name, value in {"set": None, "queue": None, "ids": None, DELETIONS: None, **ACCOUNTS}.items():
                 client.create(name, value)
         finally:
             client.close()
@@ -139,12 +142,14 @@ class Zookeeper(System):
                 pass  # created or deleted in between
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            return bool(
-                self.update([key], lambda old: {key: new} if old[key] == expected else {})[key] == expected
-            )
+            found = self.update([DELETIONS, key], lambda old: {key: new} if old[key] == expected else {})
+            return bool(found[key] == expected)
 
         def add(self, element: int) -> None:
             self.create(f"set/{element}", None)
+
+        def remove(self, element: int) -> None:
+            self._erase(f"set/{element}")
 
         def members(self) -> list[str]:
             self.refresh()
@@ -157,7 +162,7 @@ class Zookeeper(System):
             self.refresh()
             while names := self.children("queue"):
                 for name in sorted(names, key=lambda name: name.rpartition("-")[2]):
-                    if self.delete(f"queue/{name}"):
+                    if self._erase(f"queue/{name}"):
                         return name.partition("-")[0]
             return None
 
@@ -172,7 +177,7 @@ class Zookeeper(System):
             return self.create("lock", None, EPHEMERAL) is not None
 
         def release(self) -> None:
-            self.delete("lock")
+            self._erase("lock")
 
         def update(self, keys: Collection[str], change: Callable[[Values], Values]) -> Values:
             """Write what `change` makes of the keys' values, unless another client writes one of them first:
@@ -206,6 +211,19 @@ class Zookeeper(System):
             return name
 
         def delete(self, key: str) -> bool:
+            """Return whether the node was there."""
+            while True:
+                transaction = self.kazoo.transaction()
+                transaction.delete(f"/{key}")
+                transaction.set_data(f"/{DELETIONS}", encode(None))
+                results = self.wait(transaction.commit_async())
+                if results is not None and not any(isinstance(result, Exception) for result in results):
+                    return True
+                if self.get(DELETIONS)[1] is not None:
+                    return False
+                self.create(DELETIONS, None)  # a subclass has its own `prepare`
+
+        def _erase(self, key: str) -> bool:
             return self.wait(self.kazoo.delete_async(f"/{key}")) is not None
 
         def put(self, key: str, value: object) -> bool:

@@ -20,6 +20,11 @@ class Numbers:
         self._size += not self._has[number]
         self._has[number] = 1
 
+    def discard(self, number: int) -> None:
+        if number in self:
+            self._has[number] = 0
+            self._size -= 1
+
     def __contains__(self, number: object) -> bool:
         return isinstance(number, int) and 0 <= number < len(self._has) and self._has[number] == 1
 

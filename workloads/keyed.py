@@ -31,6 +31,13 @@ class KeySpace:
         """Return whether a key is in use."""
         return key in self._uses
 
+    def number(self, key: str) -> int:
+        return int(key.removeprefix(self._prefix))
+
+    def is_last_use(self, key: str) -> bool:
+        """Return whether the next use of a live key retires it."""
+        return self._uses[key] + 1 == self._most_uses
+
     def use(self, key: str) -> None:
         """Count a use of a live key."""
         self._uses[key] += 1

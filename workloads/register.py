@@ -1,4 +1,4 @@
-"""Registers that clients read, write and compare-and-set."""
+"""Registers that clients read, write, compare-and-set and delete."""
 
 from __future__ import annotations
 
@@ -10,18 +10,22 @@ from typing import Any
 from crosswind.checkers.runs.refused_cas import NOT_REPLACED
 from crosswind.system.interface import Fail
 from crosswind.workloads.answers import one, wrong_shape
+from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.drawn_registers import DrawnRegisters
 from crosswind.workloads.keyed import Keyed
 from crosswind.workloads.padding import padded, unpadded
 from crosswind.workloads.workload import Shape, Value
 
+# Spare keys are so far beyond the first key that no run reaches them.
+SPARE_KEYS = 10**9
 
-class Registers(Keyed):
-    """write [key, value]; read [key, null] -> [key, value or null]; cas [key, [expected, new]]."""
+
+class Registers(Keyed, Deleting):
+    """write [key, value]; read [key, null] -> [key, value or null]; cas [key, [expected, new]]; delete [key, null]."""
 
     name = "register"
     use = "a key-value store; needs the least of a client"
-    finds = "stale reads, lost writes, and compare-and-sets that replace another value"
+    finds = "stale reads, lost writes, deleted keys that come back, and compare-and-sets that replace another value"
     proves = "each key is linearizable"
     checkers: tuple[str, ...] = ("committed-log", "at-most-once", "linearizability")
     methods = frozenset({"read", "write"})
@@ -30,6 +34,7 @@ class Registers(Keyed):
     threaded = True
     has_large_values = True
     write = "write"
+    delete_method = "delete"
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         self._without = without
@@ -38,21 +43,30 @@ class Registers(Keyed):
         self._registers = DrawnRegisters("r", lambda rng: next(values), keys, without)
         self.keys = self._registers.keys
         self._value_bytes = 0
+        self._spares = count(SPARE_KEYS)
 
     def vary(self, shape: Shape) -> None:
         super().vary(shape)
         self._value_bytes = shape.value_bytes
         self._registers.misses_empty = True
+        self._spares = count(SPARE_KEYS + shape.first_key)
 
     @property
     def operations(self) -> tuple[str, ...]:
         return tuple(f for f in ("write", "read", "cas") if f not in self._without)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        return self._registers.draw(rng, reads_only=reads_only)
+        return self._registers.draw(rng, reads_only=reads_only, deletes=self.deletes)
 
     def write_of(self, key: str, rng: Random) -> tuple[str, Value]:
         return self._registers.draw_for(key, "write", rng)
+
+    async def write_spare(self, client: Any) -> Value:
+        await client.write(key := f"r{next(self._spares)}", self._sent(1))
+        return key
+
+    async def has_spare(self, client: Any, spare: Value) -> bool:
+        return await client.read(spare) is not None
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
         try:
@@ -72,6 +86,10 @@ class Registers(Keyed):
         if f == "write":
             await client.write(key, self._sent(what))
             self._note(client, key, what)
+            return value
+        if f == "delete":
+            await client.delete(key)
+            self._note(client, key, None)
             return value
         replaced = await self._cas(client, key, *what)
         if isinstance(replaced, (tuple, list)) and replaced and not replaced[0]:

@@ -9,7 +9,7 @@ An element is
 
 A stable element is stale if a read that started after it was known did not show it yet. That is wrong only of
 a set that should be linearizable. Two things are always wrong: an element that one read shows twice (a
-duplicate), and an element that no operation added (unexpected).
+duplicate), and an element that no operation added (unexpected). set_removes.py judges removed elements.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from typing import Any
 from crosswind.checkers.classics.calls import elements, identity, named, place, precedes
 from crosswind.checkers.classics.final_reads import marked, named_with_node, unanswered
 from crosswind.checkers.classics.latency import quantile
+from crosswind.checkers.classics.set_removes import judges_removes, removed_elements
 from crosswind.checkers.classics.sets import REMOVES, Added, added, answered_reads, removed, unexpected
 from crosswind.checkers.history import History, Op, order
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
@@ -65,12 +66,18 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
         *_unexpected(asked, first_shown),
         *(_stale(life) for life in stale if linearizable),
     ]
+    summary = f"{count(kinds['stable'], 'element')} stayed once known, {len(stale)} of them stale at first"
+    removes = {}
+    if judges_removes(history):
+        wrong, removes["removed"] = removed_elements(history, linearizable=linearizable)
+        anomalies += wrong
+        summary += f"; {count(removes['removed'], 'removed element')} stayed away"
     looked = kinds["stable"] + kinds["lost"]
     return conclude(
         NAME,
-        f"{count(kinds['stable'], 'element')} stayed once known, {len(stale)} of them stale at first",
+        summary,
         anomalies=anomalies,
-        unknown=[REMOVES] if gone else [],
+        unknown=[REMOVES] if gone and not removes else [],
         vacuous=[] if looked else ["no read started after an element was known, so none could be missing"],
         warnings=warnings,
         evidence={
@@ -87,6 +94,7 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
             "stale_elements": [life.element.value for life in stale[:_NAMED]],
             "stable_latency_ms": _spread(lives, "stable"),
             "lost_latency_ms": _spread(lives, "lost"),
+            **removes,
         },
     )
 

@@ -4,7 +4,8 @@ A client's False says only that nothing was replaced. It may stand for a conflic
 different keys conflict. So a False is not part of the search for an order. It is judged afterwards:
 
 - The register held the value throughout, if an operation showed it before and another one afterwards. That holds
-  since the history is linearizable, and each value is written once.
+  since the history is linearizable, and each value is written once. Only nil can come back, so for nil no
+  delete may have taken effect between the two.
 - Such a False is a violation if nothing can have caused a conflict or an abort. Otherwise it is a warning. Causes
   are any other operation in flight, a fault, and a write to the register with an unknown outcome, which may hold a
   lock until a later write has succeeded.
@@ -48,12 +49,19 @@ class _Register:
     value:     what the latest answer showed; shown_by: that call
     doubt_ns:  when a write last ended with an unknown outcome, until a later write has succeeded
     refusals:  those that expected `value`, and wait for an operation that shows it again
+    deletes:   {invocation of a delete that did not fail: when it was acknowledged, or infinity}
     """
 
     value: Value = None
     shown_by: Call | None = None
     doubt_ns: int | None = None
     refusals: list[_Refusal] = field(default_factory=list)
+    deletes: dict[int, float] = field(default_factory=dict)
+
+    def may_be_deleted_since(self, before: Call | None) -> bool:
+        """Return whether a delete may have taken effect after an operation, or at all."""
+        since_ns, own = (before.invoke.time_ns, before.invoke.index) if before else (-math.inf, None)
+        return any(end_ns >= since_ns for index, end_ns in self.deletes.items() if index != own)
 
 
 def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
@@ -86,14 +94,18 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
     registers: defaultdict[str, _Register] = defaultdict(_Register)
     invoked: dict[object, Op] = {}
     for op in ops:
-        if op.f not in ("read", "write", "cas"):
+        if op.f not in ("read", "write", "cas", "delete"):
             continue
         if op.type == "invoke":
             invoked[op.process] = op
+            if op.f == "delete":
+                registers[op.value[0]].deletes[op.index] = math.inf
             continue
         call = Call(invoked.pop(op.process), op)
         register = registers[call.invoke.value[0]]
-        if op.type == "ok":
+        if op.f == "delete" and op.type == "fail":
+            del register.deletes[call.invoke.index]
+        elif op.type == "ok":
             yield from _show(register, call, op)
         elif op.type == "info" and op.f != "read":
             register.doubt_ns = op.time_ns
@@ -108,12 +120,18 @@ def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
     began_ns = call.invoke.time_ns
     what = done.value[1] if done.f == "read" else call.invoke.value[1]
     found, left = what if done.f == "cas" else (what, what)
-    if register.refusals and done.f != "write" and found == register.value:
-        yield from (it._replace(after=call) for it in register.refusals if it.done.time_ns < began_ns)
+    if done.f == "delete":
+        register.deletes[call.invoke.index] = done.time_ns
+    if register.refusals and done.f in ("read", "cas") and found == register.value:
+        for it in register.refusals:
+            if it.done.time_ns < began_ns and not (
+                found is None and register.may_be_deleted_since(it.before)
+            ):
+                yield it._replace(after=call)
         register.refusals = [it for it in register.refusals if it.done.time_ns >= began_ns]
     if done.f != "read" and register.doubt_ns is not None and register.doubt_ns < began_ns:
         register.doubt_ns = None
-    if left != register.value:
+    if left != register.value or done.f == "delete":
         register.value, register.shown_by, register.refusals = left, call, []
 
 

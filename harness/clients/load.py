@@ -225,6 +225,10 @@ class Load:
         extra_s = getattr(self.workload, "long_read_s", 0.0)
         return Caller(self, Slot(0, self._site, node, role=self.workload.role, extra_s=extra_s), final=final)
 
+    def unrecorded_client(self, node: str) -> Client:
+        """Return a client that begins at this node. The history does not record what is done with it."""
+        return self._clients.make(Slot(0, node), self._new_process())
+
     def probes(self) -> dict[str, Callable[..., Operation]]:
         """Return functions that draw a write for a client and, if the workload has one, a read."""
         read = self.workload.probe()

@@ -8,6 +8,7 @@ from typing import Any
 
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.user.base import Described
+from crosswind.harness.clients.deletes import decide_deletes
 from crosswind.harness.clients.fill import fill
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.overlap import expect_apart
@@ -16,6 +17,7 @@ from crosswind.harness.clients.roll_call import RollCall
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.watch import Watch
+from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.keyed import Keyed
 
 
@@ -40,6 +42,11 @@ class AroundLoad:
 
     async def begin(self, deadline_s: float) -> None:
         """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
+        methods, nodes = self._cluster.description.client_methods, self._cluster.layout.served
+        for load in self._calls:
+            if isinstance(workload := load.workload, Deleting):
+                deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)
+                self._facts.setdefault("deletes", {})[workload.name] = deletes
         for load in self._calls:
             await self._rehearse(load, deadline_s)
         if self._is_shared:

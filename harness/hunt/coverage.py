@@ -16,6 +16,7 @@ from crosswind.reports.hunt.journal import SHAPE_FIELDS, Mix, Outcome
 from crosswind.reports.hunt.names import NO_FAULT
 from crosswind.reports.hunt.units import (
     COMBINATIONS,
+    DELETES,
     FAILOVERS,
     FAULTS,
     NODES,
@@ -45,6 +46,7 @@ def account_of(space: Space, outcomes: Sequence[Outcome]) -> Account:
     _enter_choices(account, space, FAULTS, space.known_faults, outcomes)
     _enter_choices(account, space, NODES, [f"nodes={count}" for count in space.known_nodes], outcomes)
     _enter_choices(account, space, SHAPES, [*SHAPE_FIELDS], outcomes)
+    _enter_deletes(account, outcomes)
     _enter_combinations(account, space, outcomes)
     _enter_points(account, outcomes)
     _enter_failover(account, outcomes)
@@ -108,6 +110,17 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
         account.sampled(COMBINATIONS, "workload, fault and nodes", done, size, "a longer hunt tries more")
     for dropped, size in sizes.items():
         account.leave_out(COMBINATIONS, dropped, space.left_out[dropped], size=size)
+
+
+def _enter_deletes(account: Account, outcomes: Sequence[Outcome]) -> None:
+    """Enter the deletes of each workload that has run and can delete."""
+    runs = [(it, workload, why) for it in outcomes for workload, why in it.deletes.items()]
+    tried = {workload for it, workload, why in runs if it.is_judged and not why}
+    for _, workload, why in runs:
+        if workload in tried:
+            account.tried(DELETES, f"deletes of {workload}")
+        else:
+            account.leave_out(DELETES, f"deletes of {workload}", why or "no run passed or failed")
 
 
 def _enter_points(account: Account, outcomes: Sequence[Outcome]) -> None:

@@ -110,6 +110,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         outcome.unproven = tuple(it for it, word in named if word in unproven)
         outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)
         outcome.faults, outcome.effective = len(proven), tuple(it for it, word in named if word in proven)
+        outcome.deletes = {name: it.get("why_not", "") for name, it in facts.get("deletes", {}).items()}
         outcome.points = facts.get("crash_points", [])
         progress = (it.evidence for it in run.verdicts or () if it.checker == "progress")
         outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)

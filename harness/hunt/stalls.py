@@ -21,6 +21,7 @@ _OF_TIME = {
     "no-recovery": "heal",
     "node-stuck": "heal",
     "lost-element": "recovered",
+    "revived-element": "recovered",
     "stalled-watch": "start",
 }
 
@@ -42,7 +43,7 @@ def stall_s(history: History, since: str = "start") -> float:
 def may_be_stall(history: History, failure: Failure) -> bool:
     """Return whether a stall of the machine can explain a failure."""
     # Data that was missing before the faults had ended did not wait for the final reads.
-    showed_early = failure.kind == "lost-element" and "stopped_early" in history.facts
+    showed_early = failure.kind in ("lost-element", "revived-element") and "stopped_early" in history.facts
     return failure.kind in _OF_TIME and not showed_early and stall_s(history, _OF_TIME[failure.kind]) > 0
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -22,6 +22,7 @@ from crosswind.checkers.judging import judge as judge_as
 from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
 from crosswind.checkers.runs.coverage import workload_coverage
+from crosswind.checkers.runs.deletes import about_deletes
 from crosswind.checkers.runs.leaderships import failovers
 from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
@@ -41,7 +42,7 @@ from crosswind.workloads.own import OwnWorkload
 from crosswind.workloads.workload import Workload
 
 # Anomalies that the final reads could still explain away, since an element may only be late.
-_UNTIL_THE_END = {"set-full": "lost-element", "total-queue": "lost-element"}
+_UNTIL_THE_END = {"set-full": ("lost-element", "revived-element"), "total-queue": ("lost-element",)}
 
 
 def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
@@ -134,7 +135,11 @@ def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
     """Add the warnings about the run as a whole to `coverage`. Beside a violation, drop those that doubt a pass."""
     outcome = worst(verdicts)
     of_run = [_no_failover(history) if outcome is Validity.YES else "", shortfall(history.facts)]
-    of_run += [overrun(history.facts), *history.facts.get("misspelled", ())]
+    of_run += [
+        overrun(history.facts),
+        *history.facts.get("misspelled", ()),
+        *about_deletes(history, verdicts),
+    ]
 
     def warnings(verdict: Verdict) -> tuple[str, ...]:
         own = [it for it in verdict.warnings if not (outcome is Validity.NO and it.endswith(SAYS_LITTLE))]
@@ -167,22 +172,23 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     except HistoryError as error:
         raise RecordError(f"{run.path}: {error}") from None
     if _crash_of(run.meta) and "final_reads" not in run.history.facts and not options.get("linearizable"):
-        return [_without(verdict, _UNTIL_THE_END.get(model))]
+        return [_without(verdict, _UNTIL_THE_END.get(model, ()))]
     return [verdict]
 
 
-def _without(verdict: Verdict, kind: str | None) -> Verdict:
-    """Turn the anomalies of one kind into a reason for not knowing."""
-    first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind == kind), None)
-    others = [anomaly for anomaly in verdict.anomalies if anomaly.kind != kind]
+def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:
+    """Turn the anomalies of some kinds into a reason for not knowing."""
+    first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds), None)
+    others = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
     # A verdict lists only its first anomalies, but counts all.
-    if first is None or (not others and len(verdict.evidence.get("anomalies", ())) > 1):
+    if first is None or (not others and {*verdict.evidence.get("anomalies", ())} - {*kinds}):
         return verdict
+    lost = "remove" if first.kind == "revived-element" else "element"
     return conclude(
         verdict.checker,
         "",
         anomalies=others,
-        unknown=[f"without the final reads, a lost element cannot be told from a late one: {first.message}"],
+        unknown=[f"without the final reads, a lost {lost} cannot be told from a late one: {first.message}"],
         evidence={name: value for name, value in verdict.evidence.items() if name != "anomalies"},
     )
 

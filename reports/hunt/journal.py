@@ -147,6 +147,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     culprits:  the workload that ended it before the load, or two that keep their data in one place
     stall_s:   for how long the machine kept it waiting, if that was a stall; else 0
     doubted:   a stall or another cluster may have caused its failure, so it is unknown. suspect: that failure
+    deletes:   {a workload that can delete: why it did not; "" if it did}
     """
 
     attempt: Attempt
@@ -170,6 +171,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     stall_s: float = 0.0
     doubted: bool = False
     suspect: Failure | None = None
+    deletes: dict[str, str] = {}
 
     @property
     def failed_workload(self) -> str:

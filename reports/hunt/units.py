@@ -9,7 +9,7 @@ from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.journal import Outcome
 
 WORKLOADS, FAULTS, NODES = "workloads", "kinds of fault", "node counts"
-SHAPES = "shapes"
+SHAPES, DELETES = "shapes", "kinds of delete"
 COMBINATIONS, POINTS, FAILOVERS, RUNS = "combinations", "crash points", "failovers", "runs"
 
 

@@ -217,3 +217,11 @@ def test_a_journal_of_an_earlier_release_opens_and_resumes(capsys):
     summary = hunted(correct, earlier, **given)
     assert read(Path())[1] == summary.outcomes and summary.outcomes[5].attempt.number == 6
     assert cases(summary.account, units.FAULTS, tried=True) == {"kill", "pause"}
+
+
+def test_deletes_that_were_not_tried_are_a_gap_with_its_reason():
+    deletes = {"register": "", "set": "Client has no method remove"}
+    outcome = Outcome(Attempt(1, Mix("register+set", ("none",), 3)), "yes", deletes=deletes)
+    account = account_of(Space(Options(STORE, 1)), [outcome])
+    assert cases(account, units.DELETES, tried=True) == {"deletes of register"}
+    assert "deletes of set: Client has no method remove" in account.gaps()

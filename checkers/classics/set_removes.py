@@ -1,0 +1,103 @@
+"""Sets: an element stays away once its remove was acknowledged.
+
+That holds only if the remove came after the add, at a replica that had the element: many replicated sets ignore any
+other remove. The workload `set` takes care of that, so only the removes of its runs are judged.
+
+Reads may be late. An element has therefore come back only if a final read shows it, or the last read to start. A remove
+with an unknown outcome may take effect at any later time, or never.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Sequence
+from typing import NamedTuple
+
+from crosswind.checkers.classics.calls import attempted, elements, identity, named, place, precedes
+from crosswind.checkers.classics.final_reads import marked, named_with_node
+from crosswind.checkers.classics.sets import Added, added, answered_reads, unexpected
+from crosswind.checkers.history import History, Op, order
+from crosswind.checkers.verdict import Anomaly
+
+_Read = tuple[Op, Op]
+
+
+class Removed(NamedTuple):
+    """judged: how many acknowledged removes came before the last read, which could have shown their elements"""
+
+    anomalies: list[Anomaly]
+    judged: int
+
+
+def judges_removes(history: History) -> bool:
+    """Return whether the history's removes are those of the workload `set`."""
+    deletes = history.facts.get("deletes", {}).get("set")
+    return deletes is not None and "why_not" not in deletes
+
+
+def removed_elements(history: History, *, linearizable: bool) -> Removed:
+    """Judge the elements that may have been removed. Each has one remove that did not fail."""
+    calls, reads, marks = list(history.calls()), answered_reads(history), marked(history)
+    removes = {identity(invoke.value): (invoke, done) for invoke, done in attempted(calls, "remove")}
+    if not removes or not reads:
+        return Removed([], 0)
+    asked, last = added(calls, ()), reads[-1][0]
+    showing: defaultdict[Hashable, list[_Read]] = defaultdict(list)
+    for read in reads:
+        for key in removes.keys() & map(identity, elements(read[1])):
+            showing[key].append(read)
+    anomalies = []
+    for key, (remove, done) in removes.items():
+        shown = showing[key]
+        first = min(shown, key=lambda read: order(read[1]), default=None)
+        if first and (strange := unexpected(remove.value, asked.get(key), *first)):
+            anomalies.append(strange)
+        late = [read for read in shown if done and precedes(done, read[0])]
+        if done and (back := [read for read in late if read[0] is last or read[0].index in marks]):
+            anomalies.append(_back(remove, done, back[0], shown, reads))
+        elif done and late and linearizable:
+            anomalies.append(
+                _stale(f"{_removed(remove, done, late[0])}, but this read shows it", remove, late[0])
+            )
+        elif linearizable and key in asked:
+            anomalies += _missed(asked[key], remove, shown, reads)
+    return Removed(anomalies, sum(done is not None and precedes(done, last) for _, done in removes.values()))
+
+
+def _back(remove: Op, done: Op, read: _Read, shown: Sequence[_Read], reads: Sequence[_Read]) -> Anomaly:
+    with_it = {invoke.index for invoke, _ in shown}
+    lacking = [
+        it for it, end in reads if precedes(done, it) and precedes(end, read[0]) and it.index not in with_it
+    ][-1:]
+    gone = f", although {named(lacking[0])} did not" if lacking else ""
+    message = f"{_removed(remove, done, read)}, but this read shows it{gone}"
+    ops = tuple(op.index for op in (remove, *lacking, read[0]))
+    return Anomaly("revived-element", message, ops, time_ns=read[0].time_ns)
+
+
+def _missed(element: Added, remove: Op, shown: Sequence[_Read], reads: Sequence[_Read]) -> Iterator[Anomaly]:
+    """Yield the first read that lacks an element after it was known, although it cannot have been removed by then."""
+    known = min(filter(None, (element.acknowledged, *(done for _, done in shown))), key=order, default=None)
+    with_it = {invoke.index for invoke, _ in shown}
+    still_there = max((remove, *(invoke for invoke, _ in shown)), key=order)
+    for read in reads:
+        is_between = known and precedes(known, read[0]) and precedes(read[1], still_there)
+        if is_between and read[0].index not in with_it:
+            message = (
+                f"element {remove.value!r} was there before {named_with_node(*read)} started, and until"
+                f" {named(still_there)} started, but the earlier read does not show it"
+            )
+            yield _stale(message, element.invoke or remove, read)
+            return
+
+
+def _removed(remove: Op, done: Op, read: _Read) -> str:
+    return (
+        f"{named(remove)} of element {remove.value!r} was acknowledged{place(done)}"
+        f" before {named_with_node(*read)} started"
+    )
+
+
+def _stale(message: str, cause: Op, read: _Read) -> Anomaly:
+    message += "; the set is not linearizable"
+    return Anomaly("stale-read", message, (cause.index, read[0].index), time_ns=read[0].time_ns)

@@ -1,0 +1,93 @@
+"""Decides before the first operation whether a workload deletes.
+
+A client may have a method `delete` or `remove` for another purpose, such as a helper that sends an HTTP request. Taken
+for a delete, it would make a correct system look broken. So the method is first tried outside the history, while no
+recorded data exists that it could destroy. If it works at any node, it is used at all of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
+from crosswind.checkers.run_facts import Deletes
+from crosswind.clusters.user.clients.client import describe
+from crosswind.harness.clients.load import PAUSE_S, Load
+from crosswind.harness.clock import now_s
+from crosswind.harness.protocols import Client
+from crosswind.system.interface import Fail
+from crosswind.workloads.deleting import Deleting
+
+# Reads may be late, so a delete has this long to show at one node.
+SHOWS_WITHIN_S = 2.0
+
+_T = TypeVar("_T")
+
+
+class _NoDelete(Exception):
+    """The method did not act as a delete at one node. The message says what it did."""
+
+
+async def decide_deletes(
+    load: Load, workload: Deleting, methods: frozenset[str], nodes: Sequence[str], deadline_s: float
+) -> Deletes:
+    """Turn the workload's deletes on if the client has a method that deletes. Return the fact for the run."""
+    method = workload.delete_method
+    if method not in methods:
+        return {"method": method, "why_not": f"Client has no method {method}"}
+    if load.plan.checks:
+        return {"method": method, "why_not": "the run has checks of your own, which may not expect them"}
+    until_s, why = now_s() + deadline_s, ""
+    for node in nodes:
+        client = load.unrecorded_client(node)
+        try:
+            await _try(workload, client, until_s)
+        except _NoDelete as error:
+            why = why or str(error)
+        except Exception as error:  # without deletes the client may be right, and the rehearsal tells if not
+            why = f"trying it raised {describe(error)}"
+            break
+        else:
+            workload.deletes = True
+            return {"method": method}
+        finally:
+            await client.close()
+    return {"method": method, "why_not": f"Client.{method} does not work as a delete: {why}", "unfit": True}
+
+
+async def _try(workload: Deleting, client: Client, until_s: float) -> None:
+    """Write two spares and delete them, one after the other. Raises _NoDelete, and the errors of the client."""
+    delete = getattr(client, workload.delete_method)
+    first, second = [await _insist(client, partial(workload.write_spare, client), until_s) for _ in range(2)]
+
+    async def expect(spare: object, is_there: bool, otherwise: str, by_s: float) -> None:
+        while await _insist(client, partial(workload.has_spare, client, spare), by_s) != is_there:
+            if now_s() >= by_s:
+                raise _NoDelete(otherwise)
+            await asyncio.sleep(PAUSE_S)
+
+    for spare in (first, second):
+        await expect(spare, True, f"reads did not find {spare} before it was called", until_s)
+    await _insist(client, partial(delete, first), now_s() + SHOWS_WITHIN_S)
+    await expect(first, False, f"reads still found {first} afterwards", now_s() + SHOWS_WITHIN_S)
+    await expect(second, True, f"called for {first}, it also deleted {second}", now_s() + SHOWS_WITHIN_S)
+    # The load also deletes what is not there. That may be refused, but it must not end the run.
+    for spare in (second, first):
+        with contextlib.suppress(_NoDelete):
+            await _insist(client, partial(delete, spare), now_s())
+
+
+async def _insist(client: Client, call: Callable[[], Awaitable[_T]], until_s: float) -> _T:
+    """Repeat a call until it is answered. Raises _NoDelete when the time is up."""
+    unanswered: tuple[type[Exception], ...] = (Fail, *client.uncertain)
+    while True:
+        try:
+            return await call()
+        except unanswered as error:
+            if now_s() >= until_s:
+                raise _NoDelete(f"trying it raised {describe(error)}") from None
+        await client.close()
+        await asyncio.sleep(PAUSE_S)
