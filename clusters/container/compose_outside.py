@@ -40,8 +40,8 @@ _NOT_A_TARGET = re.compile(
     r"ALLOWED|TRUSTED|WHITELIST|ALLOWLIST|CORS|CSRF|ORIGIN|(^|_)CSP|NO_PROXY|LISTEN|BIND|VIRTUAL_HOST|LETSENCRYPT"
     r"|REDIRECT|LOGO|_ROOT_HOST|XDEBUG|(^|_)(DOCS|HELP|TERMS|PRIVACY|SUPPORT)_|MAIL_FROM|FROM_ADDRESS|SERVER_NAME"
 )
-_OWN_ADDRESS = (
-    r"((SITE|APP|PUBLIC|EXTERNAL|FRONTEND|WEB|NEXTAUTH)_(BASE_?)?|BASE_?|ROOT_|)(URL|ROOT|HOST|HOSTNAME)"
+_OWN_ADDRESS = re.compile(
+    r"((.*_)?(SITE|PUBLIC|ROOT|FRONTEND)|APP|APP_BASE|BASE|NEXTAUTH|PHX)_?(URL|ROOT|HOST)"
 )
 _NO_HOST = re.compile(
     r"(.*\.)?localhost|true|false|yes|no|on|off|none|null|auto|\d*|.*\.(sock|js|py|rb|json|ya?ml)"
@@ -65,14 +65,16 @@ def _hosts(service: Settings) -> Iterator[tuple[str, str]]:
             yield "extra_hosts", to.strip("[]'") if name in _own_names(service.users) else name
     # An image's variables name many web pages from which it was built.
     of_image = {key: value for key, value in service.of_image.items() if not re.search("https?://", value)}
-    titles = "|".join(
-        map(re.escape, re.findall(r"[A-Z\d]+", f"{service.name} {service.image['Name']}".upper()))
-    )
+    servers = [it for it in service.users["services"].values() if it.get("ports") or it.get("expose")]
     for key, value in (of_image | _of_dotenv(service) | service.of_file).items():
         name, text = re.sub(r"[\W_]+", "_", key.upper()), value.lower().strip()
-        # BASE_URL and MINIFLUX_BASE_URL are the address of miniflux itself, but PAYMENTS_BASE_URL is not.
-        is_own = re.fullmatch(rf"(({titles}|DJANGO|PHX)_)?{_OWN_ADDRESS}", name)
-        if _NOT_A_TARGET.search(name) or (is_own and re.match(r"https?://|[^/]*$", text)):
+        # A server's BASE_URL is its own address, and its workers often have the same variables.
+        is_own = _OWN_ADDRESS.fullmatch(name) and any(
+            it.get("environment", {}).get(key) == value for it in servers
+        )
+        if _NOT_A_TARGET.search(name) or (
+            is_own and re.fullmatch(r"(https?://)?(?!.*(\.internal|://)).*", text)
+        ):
             continue
         yield from ((key, host) for host in _in_text(text))
         for part in re.split(r"[,;\s]+", text):

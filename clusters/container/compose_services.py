@@ -25,7 +25,9 @@ _JOB = re.compile(
     r"(.*[-_.])?(migrat(e|ions?|or)|seed(er)?|init|setup|bootstrap|createbuckets?|flyway)([-_.].*)?"
 )
 _JOB_COMMAND = re.compile(r"[ :/](migrate|db:prepare|db:setup|seed|loaddata|collectstatic|upgrade head)\b")
-_WORKER = re.compile(r"worker|sidekiq|celery(?!.*flower)|consumer|scheduler|queue:work|\bcron|\bbeat\b")
+_WORKER = re.compile(
+    r"^\S*worker|(?<!-)\bworker\b|sidekiq|celery(?!.*flower)|consumer|scheduler|queue:work|\bcron|\bbeat\b"
+)
 _DATA = re.compile(r"/var/lib/|/bitnami|.*/(pg)?data(/|$)")
 # What a program can make again is no state.
 _DERIVED = re.compile(r"node_modules|venv|vendor|bundle|site-packages|cache|static|\blogs?\b|/\.\w|/tmp\b")
@@ -170,7 +172,8 @@ def _kind(it: Settings) -> str:
     last = " ".join(it.commands[-1]) if it.commands else ""
     if it.said.get("ports") or it.said.get("expose") or compose_stores.other_store(it):
         return "server"
-    if _WORKER.search(f"{it.name} {last}"):
+    is_called = f"//{it.name}:" in str(it.users["services"])
+    if _WORKER.search(f"{it.name} {last}") and not is_called:
         return "worker"
     is_job = _JOB.fullmatch(it.name) or _JOB_COMMAND.search(f" {last}")
     ends = it.said.get("restart") not in ("always", "unless-stopped") and not re.match("sleep|tail", last)

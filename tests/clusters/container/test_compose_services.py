@@ -1,0 +1,243 @@
+"""What is found out from a Compose file, and which files are refused. The input is what `docker compose config` prints."""
+
+import io
+import tarfile
+
+import pytest
+
+from crosswind.clusters.container import compose_settings, private_copies
+from crosswind.clusters.container.compose_services import Login, stack_of
+from crosswind.clusters.errors import ClusterError
+
+
+@pytest.fixture(autouse=True)
+def no_local_images(monkeypatch):
+    monkeypatch.setattr(compose_settings, "_inspected", lambda image: {})
+
+
+def stack(corrections=None, may_reach=(), top=None, **services):
+    services = {name: {"image": "shop", **it} for name, it in services.items()}
+    return stack_of({"name": "mine", "services": services, **(top or {})}, corrections, may_reach)
+
+
+def of(image, *command, **environment):
+    return {"image": image, "command": [*command] or None, "environment": environment}
+
+
+def bind(source, target, **more):
+    return {"type": "bind", "source": str(source), "target": target, **more}
+
+
+@pytest.mark.parametrize(
+    ("service", "login"),
+    [
+        (of("postgres:16", POSTGRES_PASSWORD="a$$b"), ("postgres", 5432, "postgres", "a$b", "postgres")),
+        (of("postgis/postgis", "-p", "5433", POSTGRES_USER="u"), ("postgres", 5433, "u", "", "u")),
+        (of("host:5000/pgvector@sha256:0", POSTGRES_DB="d"), ("postgres", 5432, "postgres", "", "d")),
+        (of("mine", "postgres", "-c", "port=1"), ("postgres", 1, "postgres", "", "postgres")),
+        (
+            of("bitnami/postgresql", POSTGRESQL_USERNAME="u", POSTGRESQL_POSTGRES_PASSWORD="p"),
+            ("postgres", 5432, "postgres", "p", "postgres"),
+        ),
+        (
+            {**of("mine", POSTGRES_PASSWORD="p"), "expose": ["5432"]},
+            ("postgres", 5432, "postgres", "p", "postgres"),
+        ),
+        (of("mysql:8", MYSQL_ROOT_PASSWORD="r", MYSQL_USER="u"), ("mysql", 3306, "root", "r", "")),
+        (
+            of(
+                "mariadb",
+                MARIADB_RANDOM_ROOT_PASSWORD="1",
+                MYSQL_USER="u",
+                MYSQL_PASSWORD="p",
+                MYSQL_DATABASE="d",
+            ),
+            ("mysql", 3306, "u", "p", "d"),
+        ),
+        (of("redis:7", REDIS_PASSWORD="ignored"), ("redis", 6379, "", "", "")),
+        (of("bitnami/redis", REDIS_PASSWORD="p"), ("redis", 6379, "", "p", "")),
+        (of("redis", "--requirepass", "p", "--port", "7"), ("redis", 7, "", "p", "")),
+        (
+            of("x", "sh", "-c", 'echo hi && exec valkey-server --requirepass "$$P"', P="a b;c"),
+            ("redis", 6379, "", "a b;c", ""),
+        ),
+        (of("prometheuscommunity/postgres-exporter"), None),
+        (of("postgrest/postgrest"), None),
+        (of("shop", "wait-for", "postgres", POSTGRES_PASSWORD="p"), None),
+        ({**of("pgbouncer", POSTGRES_PASSWORD="p"), "expose": ["5432"], "depends_on": {"other": {}}}, None),
+        (of("postgres", "psql", "-h", "other", "-U", "postgres"), None),
+    ],
+)
+def test_stores_and_their_credentials(service, login):
+    found = stack(it=service, other={})
+    assert found.services["it"].login == (login and Login(*login))
+
+
+def test_credentials_in_files_and_images_that_are_built(tmp_path):
+    (tmp_path / "secret").write_text("from-a-secret\n")
+    (tmp_path / "redis.conf").write_text('# requirepass old\r\nrequirepass "from a file"\r\n')
+    (tmp_path / "Dockerfile").write_text("ARG V=16\nFROM postgres:${V} AS a\nENV POSTGRES_USER=u\nFROM a\n")
+    secret = {"secrets": [{"source": "word"}]}
+    found = stack(
+        top={"secrets": {"word": {"file": str(tmp_path / "secret")}}},
+        db={
+            **of("mine", POSTGRES_PASSWORD_FILE="/run/secrets/word"),
+            "build": {"context": tmp_path},
+            **secret,
+        },
+        one={**of("redis", "redis-server", "/c/redis.conf"), "volumes": [bind(tmp_path, "/c")]},
+        two={**of("redis", "sh", "-c", "redis-server --requirepass $$(cat /run/secrets/word)"), **secret},
+    )
+    logins = [(it.login.user, it.login.password) for it in found.services.values()]
+    assert logins == [("u", "from-a-secret"), ("", "from a file"), ("", "from-a-secret")]
+    assert {"from-a-secret", "from a file"} <= {*found.settings.values()}
+    assert "from" not in repr(found.services).replace("from_", "").replace("frozenset", "") + str(
+        found.lines()
+    )
+
+
+def test_kinds_and_their_correction():
+    services = {
+        "schema": {},
+        "api": {
+            "ports": [{"target": 80}],
+            "depends_on": {"schema": {"condition": "service_completed_successfully"}},
+        },
+        "tables": of("shop", "python", "manage.py", "migrate"),
+        "both": of("shop", "sh", "-c", "python manage.py migrate && gunicorn shop --workers 2"),
+        "jobs": of("shop", "celery", "-A", "shop", "worker"),
+        "db": of("postgres"),
+    }
+    kinds = [it.kind for it in stack(**services).services.values()]
+    assert kinds == ["once", "server", "once", "", "worker", "postgres"]
+    corrected = stack({"tables": "worker", "db": {"user": "me"}, "both": "redis"}, **services).services
+    assert (corrected["tables"].ports, corrected["db"].login.user, corrected["both"].ports) == (
+        (),
+        "me",
+        (6379,),
+    )
+
+
+@pytest.mark.parametrize(
+    ("corrections", "said"),
+    [
+        ({"dbb": "redis"}, "has only api"),
+        ({"api": "oracle"}, "expected one of postgres"),
+        ({"api": {"pasword": "x"}}, "expected kind, port"),
+        ({"api": {"port": "80"}}, "must be a number"),
+        ({"api": {"user": "me"}}, "give it a kind"),
+        (["api"], "must be a table"),
+    ],
+)
+def test_a_wrong_correction_is_refused(corrections, said):
+    with pytest.raises(ClusterError, match=said):
+        stack(corrections, api={})
+
+
+def test_state_that_cannot_be_reset_is_a_gap(tmp_path):
+    (tmp_path / "main.py").touch()
+    volumes = [
+        {"type": "volume", "source": name, "target": f"/app/{name}"} for name in ("media", "node_modules")
+    ]
+    found = stack(
+        may_reach=["far.example"],
+        api={"volumes": [bind(tmp_path, "/app"), *volumes], "environment": {"DB": "sqlite:////x/y"}},
+        queue=of("rabbitmq:3-management"),
+        replica=of("redis", "--replicaof", "queue", "1"),
+        pooler=of("postgres", UPSTREAM_HOST="far.example"),
+    )
+    expected = [
+        "SQLite",
+        "volume media",
+        "queue (rabbitmq)",
+        "replica (redis)",
+        "far.example",
+        "pooler (postgres)",
+    ]
+    assert all(word in gap for word, gap in zip(expected, found.gaps, strict=True))
+    assert not any(it.login for it in found.services.values())
+
+
+@pytest.mark.parametrize(
+    ("service", "host"),
+    [
+        (of("shop", DATABASE_URL="postgres://u:hun/te@r2#@far.example:5432/d"), "far.example"),
+        (of("shop", DB="jdbc:mysql://db:3306,far.example:3306/d"), "far.example"),
+        (of("shop", PAYMENTS_BASE_URL="https://far.example/v1?mail=a@b.example"), "far.example"),
+        (of("shop", DB_HOST="shared"), "shared"),
+        (of("shop", BASE_URL="https://far.example"), "far.example"),
+        (of("shop", BROKERS="db:9092,192.0.2.7:9092"), "192.0.2.7"),
+        (of("shop", DSN="password=hunter2 host=far.example"), "far.example"),
+        (of("shop", DSN="u:hunter2@tcp(far.example:3306)/d"), "far.example"),
+        (of("shop", ConnectionStrings__Db="Server=far.example;Password=hunter2"), "far.example"),
+        (of("shop", APP_URL="http://host.docker.internal:3000"), "host.docker.internal"),
+        (of("shop", CACHE="redis://[2001:db8::1]:6379"), "2001:db8::1"),
+        (of("shop", "sh", "-c", "psql -h $$WHERE", WHERE="far.example"), "far.example"),
+        (of("shop", "serve", "--db-host=far.example"), "far.example"),
+        ({"extra_hosts": ["mine=host-gateway"]}, "mine"),
+        ({"extra_hosts": ["db:192.0.2.7"]}, "192.0.2.7"),
+    ],
+)
+def test_a_server_outside_needs_consent(service, host):
+    with pytest.raises(ClusterError, match=f"--may-reach={host} ") as refusal:
+        stack(api=service, db={})
+    assert "hun" not in str(refusal.value)
+    assert stack(may_reach=[host], api=service, db={}).gaps == [
+        f"api may call {host}, which is outside the copy"
+    ]
+
+
+def test_ordinary_settings_need_no_consent():
+    environment = {
+        "SITE_URL": "http://localhost:8000",
+        "BASE_URL": "https://shop.example",
+        "ALLOWED_HOSTS": "shop.example,*",
+        "CORS_ORIGINS": "https://shop.example",
+        "DATABASE_URL": "postgres://u:p.q:55@DB:5432/d",
+        "CACHE_HOST": "alias",
+        "FIXED_HOST": "172.28.0.5",
+        "HOST": "0.0.0.0",
+        "PGHOST": "/var/run/postgresql",
+        "APP_SERVER": "puma",
+        "ADMIN": "me@shop.example",
+        "ENTRY": "shop.wsgi:application",
+    }
+    api = of("shop", "uvicorn", "shop.main:app", "--host", "0.0.0.0", **environment) | {"expose": ["80"]}
+    top = {"networks": {"n": {"ipam": {"config": [{"subnet": "172.28.0.0/16"}]}}}}
+    assert stack(top=top, api=api, db={"networks": {"n": {"aliases": ["alias"]}}}).gaps == []
+
+
+class Engine:
+    def put_archive(self, container, path, archive):
+        with tarfile.open(fileobj=io.BytesIO(archive.read())) as tar:
+            self.got = {it.name: it.linkname or it.size for it in tar}
+
+
+def test_mounted_folders_become_private_copies(tmp_path):
+    for name in ("main.py", ".git/HEAD", "node_modules/big", "pg/PG_VERSION"):
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("text")
+    (tmp_path / "out").symlink_to("/etc")
+    source = [bind(tmp_path, "/app"), {"type": "volume", "target": "/app/node_modules"}]
+    found = stack(
+        top={"volumes": {"mine": {"external": True, "name": "mine"}}},
+        api={"volumes": [*source, bind(tmp_path / "missing", "/m", read_only=True)]},
+        jobs={"volumes": [*map(dict, source), {"type": "volume", "source": "mine", "target": "/mine"}]},
+        db={"image": "postgres", "volumes": [bind(tmp_path / "pg", "/var/lib/postgresql/data")]},
+    )
+    mounts = {name: it["volumes"] for name, it in found.file["services"].items()}
+    assert {it["type"] for each in mounts.values() for it in each} == {"volume"}
+    assert mounts["api"][0] == mounts["jobs"][0] and found.file["volumes"]["mine"] == {}
+    assert [len(it.copies) for it in found.services.values()] == [1, 0, 0]
+    private_copies.fill(engine := Engine(), "api", found.services["api"].copies)
+    assert engine.got == {"app": 0, "app/main.py": 4, "app/node_modules": 0, "app/pg": 0, "app/out": "/etc"}
+
+
+def test_a_large_folder_and_the_engines_socket_are_refused(tmp_path):
+    with (tmp_path / "large").open("wb") as sparse:
+        sparse.truncate(501_000_000)
+    with pytest.raises(ClusterError, match=r"more than 500 MB.*\(/app:ro\)"):
+        stack(api={"volumes": [bind(tmp_path, "/app")]})
+    assert stack(api={"volumes": [bind(tmp_path, "/app", read_only=True)]}).services["api"].copies == []
+    with pytest.raises(ClusterError, match="may use the socket"):
+        stack(api={"volumes": [bind(tmp_path / "docker.sock", "/s")]})
