@@ -31,7 +31,7 @@ _IN_TEXT = [
         r"(?:^|[\s,;=@])((?:[\w-]+\.)+[a-z]{2,}|\d+(?:\.\d+){3}):\d{2,5}(?=$|[\s,;/])",
     )
 ]
-_HOST_OPTION = re.compile(rf"(?:^| )(?:-h|--(?!allowed)(?:\w+[-_.])*host)[ =]{_HOST}(?=$|[ :])")
+_HOST_OPTION = re.compile(rf"(?:^| )(?:-h|--(?!allowed)(?:\w+[-_.])*host)[ =]{_HOST}(?=$| |:\d)")
 _NAMES_HOST = re.compile(r"(HOSTS?|_HOSTNAME|HOSTADDR)(_\d+)?$")
 # The values of these count only with a dot or a port, since APP_SERVER=puma is no host.
 _MAY_NAME_HOST = re.compile(r"(SERVERS?|ADDR|ADDRESS|ENDPOINTS?|BROKERS?|NODES|URLS?|URI|RELAY|UPSTREAM)$")
@@ -41,7 +41,7 @@ _NOT_A_TARGET = re.compile(
     r"|REDIRECT|LOGO|_ROOT_HOST|XDEBUG|(^|_)(DOCS|HELP|TERMS|PRIVACY|SUPPORT)_|MAIL_FROM|FROM_ADDRESS|SERVER_NAME"
 )
 _OWN_ADDRESS = re.compile(
-    r"((.*_)?(SITE|PUBLIC|ROOT|FRONTEND)|APP|APP_BASE|BASE|NEXTAUTH|PHX)_?(URL|ROOT|HOST)"
+    r"((.*_)?(SITE|PUBLIC|ROOT|FRONTEND|APP)|APP_BASE|BASE|NEXTAUTH|PHX)_?(URL|ROOT|HOST)"
 )
 _NO_HOST = re.compile(
     r"(.*\.)?localhost|true|false|yes|no|on|off|none|null|auto|\d*|.*\.(sock|js|py|rb|json|ya?ml)"
@@ -65,7 +65,9 @@ def _hosts(service: Settings) -> Iterator[tuple[str, str]]:
             yield "extra_hosts", to.strip("[]'") if name in _own_names(service.users) else name
     # An image's variables name many web pages from which it was built.
     of_image = {key: value for key, value in service.of_image.items() if not re.search("https?://", value)}
-    servers = [it for it in service.users["services"].values() if it.get("ports") or it.get("expose")]
+    services = service.users["services"]
+    needed = {name for it in services.values() for name in it.get("depends_on", ())}
+    servers = [it for name, it in services.items() if it.get("ports") or it.get("expose") or name in needed]
     for key, value in (of_image | _of_dotenv(service) | service.of_file).items():
         name, text = re.sub(r"[\W_]+", "_", key.upper()), value.lower().strip()
         # A server's BASE_URL is its own address, and its workers often have the same variables.

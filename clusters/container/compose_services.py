@@ -124,7 +124,8 @@ def stack_of(
         outside = _consented(it, may_reach)
         gaps += [f"{it.name} may call {host}, which is outside the copy" for host in outside]
         # A pooler looks like the store behind it, and a reset would reach that store.
-        is_shared = service.login and (outside or service.count > 1 or compose_stores.is_replica(it))
+        may_forward = outside and not compose_stores.protocol_of(it)
+        is_shared = service.login and (may_forward or service.count > 1 or compose_stores.is_replica(it))
         other = service.kind if is_shared else compose_stores.other_store(it) if not service.once else None
         if other:
             service = replace(service, kind="server", login=None)
@@ -151,7 +152,8 @@ def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
         for port in it.said.get("ports", ())
         if port.get("protocol", "tcp") == "tcp" and str(port.get("published", 0)) not in ("", "0")
     }
-    kind = corrected.get("kind") or compose_stores.protocol_of(it) or _kind(it)
+    kind = corrected.get("kind") or compose_stores.protocol_of(it) or compose_stores.likely_protocol(it)
+    kind = kind or _kind(it)
     service = Service(it.name, kind, compose_copy.count(it.said), published=published)
     of_login = {key: value for key, value in corrected.items() if key != "kind"}
     if kind in SIGNS:

@@ -75,17 +75,20 @@ _REPLICA = re.compile(
 
 
 def protocol_of(service: Settings) -> Protocol | None:
-    """Return the protocol of a service that is a store which Crosswind can read."""
+    """Return the protocol of a service whose program or image is that of a store which Crosswind can read."""
     for protocol, signs in SIGNS.items():
         if any(re.fullmatch(signs.servers, program) for program in service.programs):
             return protocol
-    if is_tool(service):
-        return None
     for protocol, signs in SIGNS.items():
         # Red Hat's images have names such as postgresql-15-c9s.
         if re.fullmatch(rf"(docker-)?({signs.images})(-?\d.*|-alpine)?", _image_name(service)):
-            return protocol
-    if service.said.get("depends_on"):  # an application or a pooler has a store's variables and port too
+            return None if is_tool(service) else protocol
+    return None
+
+
+def likely_protocol(service: Settings) -> Protocol | None:
+    """Return the protocol of a store with an image of another name, by its port, variables, volume and check."""
+    if service.said.get("depends_on") or is_tool(service):  # an application has its store's variables too
         return None
     return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
 

@@ -1,4 +1,4 @@
-"""What is found out from a Compose file, and which files are refused. The input is what `docker compose config` prints."""
+"""What is found out from the output of `docker compose config`, and which files are refused."""
 
 import io
 import tarfile
@@ -144,7 +144,7 @@ def test_state_that_cannot_be_reset_is_a_gap(tmp_path):
         api={"volumes": [bind(tmp_path, "/app"), *volumes], "environment": {"DB": "sqlite:////x/y"}},
         queue=of("rabbitmq:3-management"),
         replica=of("redis", "--replicaof", "queue", "1"),
-        pooler=of("postgres", UPSTREAM_HOST="far.example"),
+        pooler={**of("pooler", POSTGRES_PASSWORD="p", UPSTREAM_HOST="far.example"), "expose": ["5432"]},
     )
     expected = [
         "SQLite",
