@@ -29,7 +29,15 @@ __all__ = [
 
 
 class HistoryError(Exception):
-    """A history that cannot be read or contradicts itself. The message is one line that says where."""
+    """Raised for a history that cannot be read, contradicts itself, or does not fit the model.
+
+    The message is one line that says where the problem is.
+
+        try:
+            history = crosswind.read_history(path)
+        except crosswind.HistoryError as error:
+            sys.exit(str(error))
+    """
 
 
 class Declared(NamedTuple):
@@ -84,7 +92,12 @@ class FaultWindow:
 
 @dataclass(frozen=True)
 class History:
-    """Everything that checkers look at. Parts that were not collected are empty.
+    """The record that checkers judge: the operations of clients, and what a run collected about its nodes.
+
+    `read_history` returns one, and your own checks get one. Parts that were not collected are empty.
+
+        history = crosswind.read_history("reports/runs/latest")
+        unknown = [op for op in history.ops if op.type == "info"]
 
     ops:          sorted by (time_ns, invocations first, index); a list, or for a long file a Table
     events:       each node's event log, one list a boot, in order of boots (docs/event-log.md)
@@ -95,8 +108,7 @@ class History:
                   how long it was, if over 5 ms; delays of the processor and of the disk may overlap
     facts:        of the run itself
     by_time:      makes the same history in the order of its operations' times, for a file whose lines stand
-    in
-                  an order that contradicts these; None for any other. Raises HistoryError
+                  in an order that contradicts these; None for any other. Raises HistoryError
     """
 
     ops: Sequence[Op] = ()

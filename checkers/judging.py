@@ -136,7 +136,12 @@ def judge(
     delivery: str | None = None,
     **options: Unpack[_Options],
 ) -> Verdict:
-    """Judge a history as `model`: a name in JUDGES, or a Model of your own.
+    """Decide whether a history satisfies a model, and return the `Verdict`.
+
+    The model is a name that `crosswind judge --help` lists, or a `Model` of your own.
+
+        verdict = crosswind.judge(crosswind.read_history("history.edn"), "cas-register")
+        assert verdict.valid == "yes", verdict.summary
 
     budget_s, memory_bytes: the CPU time and memory that a search may take; then the verdict is unknown and
         says how far it got. Reading the file and compiling code cost no budget

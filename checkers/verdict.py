@@ -10,10 +10,13 @@ from typing import Any
 
 
 class Validity(StrEnum):
-    """The result of a checker. Only YES passes.
+    """The result of a checker: YES, NO, UNKNOWN or VACUOUS. Only YES passes.
 
-    VACUOUS means that the history could not have shown a violation; UNKNOWN that the checker could not
-    decide.
+    A run prints YES as PASS, and NO as FAIL.
+
+    VACUOUS means that the history could not have shown a violation; UNKNOWN that the checker could not decide.
+
+        assert crosswind.judge(history, "register").valid is crosswind.Validity.YES
     """
 
     YES = "yes"
@@ -41,7 +44,10 @@ class Dependency:
 
 @dataclass(frozen=True, slots=True)
 class Anomaly:
-    """One violation, named and explained.
+    """One violation of a guarantee, with the operations that show it. A verdict that fails has at least one.
+
+        for anomaly in crosswind.judge(history, "register").anomalies:
+            print(anomaly.kind, anomaly.message)
 
     kind:    a short stable name, such as "two-leaders" or "stale-read"
     message: what happened and why it is impossible, with the operations' indices
@@ -61,15 +67,17 @@ class Anomaly:
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """The conclusion of one checker.
+    """The conclusion of one checker. `judge` returns one, and a `Result` has one for each checker of its run.
+
+        verdict = crosswind.judge(history, "set-full")
+        assert verdict.valid == "yes", verdict.summary
 
     checker:  the checker's name in checkers.CHECKERS
     summary:  one line: what was checked and how much of it, or what is wrong
     evidence: figures that show how much was covered (JSON values)
     certificate: the verified order of operations that proves a yes: {object: indices of invocations}
     warnings: what a reader should know before relying on the verdict, such as that the order of the file's
-    lines
-              contradicts its times
+              lines contradicts its times
     workload: of several that share a run, the one that it judges; "" if it judges the whole run
     """
 

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 
 class ClusterError(Exception):
-    """The cluster cannot do what was asked. The message says what went wrong and what to do."""
+    """Raised if the nodes do not start, or if this machine does not allow what a fault needs.
+
+    It says nothing about the system's guarantees. The message says what went wrong and what to do.
+
+        with pytest.raises(crosswind.ClusterError), crosswind.start(api=crosswind.Program("false", port=8000)):
+            pass
+    """
 
 
 class HelperFailed(ClusterError):

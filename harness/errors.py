@@ -7,7 +7,13 @@ from difflib import get_close_matches
 
 
 class PlanError(ValueError):
-    """A plan that cannot run; the message says what is wrong and what was expected."""
+    """Raised if the arguments ask for something that cannot run, such as a fault that the system does not support.
+
+    The message says what is wrong and what was expected.
+
+        with pytest.raises(crosswind.PlanError, match="did you mean partition"):
+            crosswind.run("etcd", nemesis="partiton")
+    """
 
 
 class ExecutorError(Exception):
@@ -15,7 +21,14 @@ class ExecutorError(Exception):
 
 
 class RehearsalError(Exception):
-    """An operation that does not succeed even without faults, so that a run could show nothing."""
+    """Raised if an operation does not succeed even without faults, so that a run could show nothing.
+
+    Each run tries every operation before its load begins. The cause is usually a mistake in the client.
+
+        class Client:
+            def write(self, key, value):
+                self.http.put(f"/wrong/{key}", value).raise_for_status()  # always fails, so no run begins
+    """
 
 
 class SharedDataError(RehearsalError):

@@ -50,7 +50,10 @@ RUNS = record.RUNS
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What is left of a run.
+    """What `run` returns: the verdicts of a run, its figures, and the place of its files.
+
+        result = crosswind.run(MyDb, workload="register", nemesis="kill")
+        print(result.counts["ok"], result.directory / "report.html")
 
     plan:       its options, such as `seed`; `plan.command` repeats it
     directory:  where its history and its report are

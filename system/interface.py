@@ -21,11 +21,23 @@ Delivery = Literal["at-most-once", "at-least-once", "exactly-once"]
 
 
 class Fail(Exception):
-    """Raised by a client: the operation did not happen and never will."""
+    """Raised by a client to say that the operation did not happen, and never will.
+
+    After any other error the outcome counts as unknown. Raise this only if the system's answer is certain, since a
+    checker reports a violation when it sees the effect of an operation that failed.
+
+        if response.status == 409:
+            raise crosswind.Fail("the transaction was aborted")
+    """
 
 
 class Compacted(Exception):
-    """Raised by a client's `watch` or `poll`: the system says that it no longer has the wanted events.
+    """Raised by a client's `watch` or `poll` if the system says that it no longer has the wanted events.
+
+    That does not count as a loss. The watcher goes on from the oldest position that the system still has.
+
+        if answer.compacted:
+            raise crosswind.Compacted(answer.oldest_revision)
 
     oldest: the first position that it can still deliver
     """
@@ -68,7 +80,11 @@ class Address(str):
 
 @dataclass(frozen=True)
 class Node:
-    """One node of the system under test.
+    """One node of the system under test. The methods of a system's class get it, and so does each client.
+
+        def start(self, node, nodes):
+            peers = [other.address["raft"] for other in nodes]
+            return ["mydb", "--listen", node.listen["raft"], "--peers", ",".join(peers)]
 
     directory: its own directory for data, in which it is also started; it survives restarts
     listen:    {port's name: the address that the node must listen on}
@@ -139,7 +155,10 @@ class Node:
 
 @dataclass(frozen=True)
 class Start:
-    """How to start a node, where a command alone does not say it.
+    """What a system's `start` returns if a node needs more than a command: variables, files or a set-up step.
+
+        def start(self, node, nodes):
+            return crosswind.Start(["mydb", "mydb.conf"], files={"mydb.conf": f"listen {node.listen['http']}"})
 
     env:   environment variables, besides those of the harness
     files: {name: content}, written into the node's directory before its first start only, since some systems
@@ -163,6 +182,14 @@ class System:
     `async`; the others run in threads.
 
     This class only declares names. It defines none, so a method has no `super()` to call here.
+
+        class MyDb(crosswind.System):
+            ports = {"http": 8000}
+
+            def start(self, node, nodes):
+                return ["mydb", node.listen["http"], *(other.address["http"] for other in nodes)]
+
+            class Client: ...
     """
 
     ports: Mapping[str, int] | Mapping[str, Mapping[str, int]]

@@ -22,7 +22,9 @@ class PlaceholderError(ValueError):
 
 
 class Program:
-    """A role whose nodes all run one command, each in its own directory.
+    """A role whose nodes all run one command, each in its own directory. Use it for your services and workers.
+
+        api = crosswind.Program("uvicorn shop:app --host {listen.host}", port=8000, env={"DB": "{db}"})
 
     command: a list of arguments, or a text that is split as a shell would. Placeholders are filled in afterwards, so
              a value stays one argument: {listen}, {address}, {ROLE} and {NODE}, each also with .host and .port;

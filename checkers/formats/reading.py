@@ -72,13 +72,15 @@ _IN_FOLDERS = ("history.jsonl", "history.edn", "history.json", "history.txt", "h
 def read_history(
     path: Path | str, format: str | None = None, order: Order | None = None, *, compact: bool = False
 ) -> History:
-    """Return the history of a file (gzipped or not), of a run's directory or its columns, or of a Jepsen
-    run's.
+    """Read a history from a file, which may be gzipped, or from the directory of a run.
+
+    It takes the directories of Crosswind's and of Jepsen's runs, and a directory of columns.
+
+        history = crosswind.read_history("store/latest/history.edn")
 
     format: a name in FORMATS; None: found by the content
     order:  what tells which operation came first: the "lines" of the file or the "time" of each operation;
-    None:
-            the lines, and History.by_time where the times contradict them
+            None: the lines, and History.by_time where the times contradict them
     compact: let History.ops be a Table, whose values must not be changed. That is faster, and much smaller
     Raises HistoryError, with line and column if possible, for a file that is missing, empty, cut short or of
     another kind, and for operations that contradict each other. Raises nothing else.

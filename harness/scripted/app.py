@@ -42,7 +42,16 @@ def start(
     decrypt: str | Sequence[str] = (),
     **roles: RoleLike,
 ) -> App:
-    """Return a system that runs for the time of a `with` or `async with` block.
+    """Return an `App`: a system that runs for the time of a `with` or `async with` block.
+
+    Use it for a scripted test, which chooses each fault itself.
+
+        with crosswind.start(db=crosswind.Redis()) as app:
+            client = redis.Redis(app.address("db").host)
+            client.set("seat", "ann")
+            with app.killed("db"):
+                pass
+            assert client.get("seat") == b"ann"
 
     system:  a class as for `run`, though it needs no `Client`; an object of one; or a value of `--system`
     roles:   in place of a system, as in `start(db=crosswind.Redis())`
@@ -68,7 +77,16 @@ def start(
 
 
 class App:
-    """A running system. A name is that of a role or a node; as the end of a link, "client" is the test itself."""
+    """A running system, as `start` returns it and as a scenario of `explore` gets it.
+
+    Its methods give the addresses of the nodes, inject faults and repeat checks. They take the name of a role or of
+    a node. As the end of a link, "client" is the test itself.
+
+        with crosswind.start(db=crosswind.Redis()) as app:
+            client = redis.Redis(app.address("db").host)
+            with app.fault("lose-reply", "client", "db", at="INCR"):
+                client.incr("visits")
+    """
 
     def __init__(self, system: Any, seed: int, make: Maker, *, disks: bool, given: object = None) -> None:
         self.system, self.seed, self._make, self._disks = system, seed, make, disks

@@ -8,15 +8,31 @@ from crosswind.harness.errors import PlanError
 
 
 class NoEffect(AssertionError):
-    """A fault hit nothing, so the test has shown nothing."""
+    """Raised at the end of a fault's block if the fault hit nothing, since the test has then shown nothing.
+
+    The message lists the exchanges that were seen.
+
+        with app.fault("lose-reply", "client", "db", at="INCR"):
+            client.get("visits")  # no INCR is sent, so the block raises NoEffect
+    """
 
 
 class NotInTime(AssertionError):
-    """A check did not become true in time. The work may be late or lost."""
+    """Raised by `eventually` if its check did not become true in time.
+
+    The work is lost or late. To tell which, set your library's recovery timers to less than the time that you wait.
+
+        app.eventually(invoice.exists, within_s=15)
+    """
 
 
 class Crashed(AssertionError):
-    """A node ended although no fault had ended it, or logged a line that matches one of its `log_patterns`."""
+    """Raised if a node has ended although no fault ended it, or has logged a line that matches its `log_patterns`.
+
+    The next fault or check raises it, or the end of the block does. If a role may end by itself, say so:
+
+        worker = crosswind.Program("python -m jobs", restart=True)
+    """
 
 
 def seconds(name: str, value: object) -> float:

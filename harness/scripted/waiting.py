@@ -131,6 +131,12 @@ class Waiting:
 
 
 def eventually(check: Check, within_s: float = 10.0) -> Any:
-    """Repeat a check until it returns something true, and return that. App.eventually also watches the nodes."""
+    """Repeat a check until it returns something true, and return that value.
+
+    An exception in the check counts as false. After `within_s` this raises `NotInTime`. In a scripted test prefer
+    `App.eventually`, which also notices a crashed node, and does not count the time of a restart.
+
+        crosswind.eventually(lambda: outbox.count() == 0, within_s=5)
+    """
     __tracebackhide__ = True
     return Waiting(check, seconds("within_s", within_s), None, stays=False).run()

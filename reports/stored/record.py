@@ -63,7 +63,17 @@ _KEYED = ("register", "append", "storage")
 
 
 class RecordError(Exception):
-    """A run directory that cannot be read or written. The message is one line: the file, and the problem."""
+    """Raised if a run's directory cannot be read or written, for example because the disk is full.
+
+    The message is one line with the file and the problem. If the run had found a violation, the error is an
+    `AssertionError` too, and describes it.
+
+        try:
+            crosswind.run(MyDb, nemesis="kill")
+        except crosswind.RecordError as error:
+            print(f"the run was not saved: {error}")
+            raise
+    """
 
 
 @dataclass(frozen=True)

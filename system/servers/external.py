@@ -6,7 +6,10 @@ from urllib.parse import urlsplit
 
 
 class External:
-    """A server that runs already. Crosswind stands in front of it, and neither starts nor ends it.
+    """A role for a server that runs already. Crosswind puts a proxy in front of it, and neither starts nor ends it.
+
+        class Shop(crosswind.System):
+            roles = {"db": crosswind.External("127.0.0.1:5432")}
 
     address: "host:port", a URL with a port, or the host if `port` is given
     parser:  a subclass of crosswind.Parser that names its exchanges

@@ -60,7 +60,12 @@ _SETTINGS = {
 
 
 class Kafka:
-    """A Kafka broker without a password, with {ROLE} as its bootstrap server. It is also its own controller.
+    """A role that starts a Kafka broker without a password, which is also its own controller.
+
+    Other roles use the placeholder of its name, here {bus}, as their bootstrap server.
+
+        class Shop(crosswind.System):
+            roles = {"bus": crosswind.Kafka("orders", num_partitions=3)}
 
     topics:   are created before the next role starts. Others are created when a producer first uses them
     port:     it also takes the next two

@@ -10,7 +10,12 @@ from crosswind.system.servers.programs import answers_ok, from_conda_forge
 
 
 class Minio:
-    """A MinIO server at http://{ROLE}, with one drive and no console.
+    """A role that starts a MinIO server, with one drive and no console.
+
+    Other roles reach it by the placeholder of its name, here at http://{files}.
+
+        class Shop(crosswind.System):
+            roles = {"files": crosswind.Minio()}
 
     port:           MinIO also binds it on 127.0.0.1, so the default is not the 9000 that your own MinIO may use
     user, password: the access key and the secret key

@@ -22,7 +22,12 @@ _OPTIONS = (
 
 
 class MongoDB:
-    """A MongoDB server without a password, at mongodb://{ROLE}/.
+    """A role that starts a MongoDB server without a password.
+
+    Other roles reach it by the placeholder of its name, here at mongodb://{db}/.
+
+        class Shop(crosswind.System):
+            roles = {"db": crosswind.MongoDB()}
 
     It is a replica set of one member, since transactions, retryable writes and change streams need a set.
     arguments: more of mongod's, such as "--setParameter=transactionLifetimeLimitSeconds=5"

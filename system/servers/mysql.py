@@ -23,7 +23,12 @@ _OF_MYSQL = {"innodb_redo_log_capacity": "8M", "loose_mysqlx": "OFF", "tls_versi
 
 
 class MySQL:
-    """A MariaDB or MySQL server without a password or TLS, at mysql://root@{ROLE}/test.
+    """A role that starts a MariaDB or MySQL server without a password or TLS.
+
+    Other roles reach it by the placeholder of its name, here at mysql://root@{db}/shop.
+
+        class Shop(crosswind.System):
+            roles = {"db": crosswind.MySQL(database="shop")}
 
     database: the name of its empty database. program: the path of mariadbd or mysqld, by default the first on PATH
     settings: of my.cnf, such as max_connections=20

@@ -26,7 +26,12 @@ UNLOCK_POSTGRES = (
 
 
 class Postgres:
-    """A PostgreSQL server without a password, at postgresql://postgres@{ROLE}/postgres.
+    """A role that starts a PostgreSQL server without a password.
+
+    Other roles reach it by the placeholder of its name, here at postgresql://postgres@{db}/postgres.
+
+        class Shop(crosswind.System):
+            roles = {"db": crosswind.Postgres(max_connections=20)}
 
     user: the name of its superuser. settings: of postgresql.conf, such as max_connections=20
     """

@@ -23,7 +23,12 @@ _ERLANG = (
 
 
 class RabbitMQ:
-    """A RabbitMQ server at amqp://guest:guest@{ROLE}/. It is one node, without plugins.
+    """A role that starts one RabbitMQ node, without plugins.
+
+    Other roles reach it by the placeholder of its name, here at amqp://guest:guest@{broker}/.
+
+        class Shop(crosswind.System):
+            roles = {"broker": crosswind.RabbitMQ()}
 
     program: the path of rabbitmq-server. settings: of rabbitmq.conf, such as consumer_timeout=60000
     """

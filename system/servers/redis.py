@@ -10,7 +10,12 @@ from crosswind.system.servers.programs import ANSWER_S
 
 
 class Redis:
-    """A Redis server without a password, at redis://{ROLE}. It keeps what it has acknowledged when it is killed.
+    """A role that starts a Redis server without a password. It keeps what it has acknowledged when it is killed.
+
+    Other roles reach it by the placeholder of its name, here at redis://{cache}.
+
+        class Shop(crosswind.System):
+            roles = {"cache": crosswind.Redis()}
 
     arguments: more of redis-server's, such as "--appendonly", "no"
     """

@@ -10,10 +10,21 @@ from crosswind.clusters.proxies.exchanges.stream import Parsing, Stream
 
 
 class Parser(ABC):
-    """Both directions of one connection. Each connection gets its own object, made without arguments.
+    """The base class for a protocol of your own, which gives its exchanges names.
+
+    Each connection gets an object, made without arguments, that reads both directions.
 
     A parser reads from a `Stream`, and fills in the `Exchange` of each message.
     If it raises, the bytes still pass, and the rest of the connection has no names.
+
+        class Lines(crosswind.Parser):
+            def requests(self, stream):
+                while True:
+                    exchange = yield from stream.begin("lines")
+                    exchange.name = (yield from stream.line()).split()[0].decode()
+                    exchange.one_way = True
+
+            def replies(self, stream): ...
     """
 
     # {a module that the parser imports when it is made: how to install it}

@@ -69,7 +69,13 @@ def command_on(disk: ScratchDisk, program: Program, timeout_s: float) -> Iterato
 
 
 class Command:
-    """The `app` of such a scenario. directory: the program's working directory, which is on the disk"""
+    """The `app` of a scenario whose program runs and ends, while `explore` crashes it at each disk call.
+
+    Its attribute `directory` is the program's working directory, which is on the disk that can fail.
+
+        def save(app, key):
+            app.run("set", key)  # runs the program with these arguments, and returns its output
+    """
 
     def __init__(self, program: Program, disk: ScratchDisk, timeout_s: float) -> None:
         self.directory: Path = disk.path
