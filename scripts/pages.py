@@ -40,7 +40,6 @@ from crosswind.workloads import WORKLOADS
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 FOUND = DOCS / "found"
 READS = ("read", "generate", "poll")
-KINDS = ("bug", "unclear", "documented")
 ABOUT = (
     "# SYSTEM VERSION: what broke\n<!-- unclear: {} -->\n\nWhat the system promises, and where it says so.\n"
 )
@@ -49,13 +48,13 @@ FOUND_INTRO = """\
 # Found with Crosswind
 
 <!-- Written by scripts/pages.py from docs/found. -->
-Real systems, on one machine. A *bug* breaks a promise. *Documented* behaviour is no bug: the system promises no
-more with these settings. An *unclear* finding follows from a design or a setting, but we cite no documentation that
-allows it. [Runs and hunts](benchmarks/systems.md) also lists what passed.
-
-| kind | system | what broke | fault |
-|---|---|---|---|
+These are real systems, each tested on one machine. [Runs and hunts](benchmarks/systems.md) also lists what passed.
 """
+FOUND_HEADINGS = {
+    "bug": "## Bugs\n\nEach of these breaks a promise.",
+    "unclear": "## Unclear\n\nThese follow from a design or a setting, but we cite no documentation that allows them.",
+    "documented": "## Documented behaviour\n\nThese are no bugs: the system promises no more with these settings.",
+}
 
 # The columns of the table of faults.
 HEADINGS = {
@@ -153,16 +152,18 @@ def draw(name: str) -> Path:
 
 
 def found_page() -> str:
-    """Return the table, with a row for each finding."""
-    rows = []
+    """Return the page, with a table for each kind of finding."""
+    rows: dict[str, list[str]] = {kind: [] for kind in FOUND_HEADINGS}
     for page in FOUND.glob("*.md"):
         head = re.match(r"# (.+?): (.+)\n<!-- (\w+): (.+) -->\n", page.read_text(encoding="utf-8"))
-        if not head or head[3] not in KINDS:
+        if not head or head[3] not in rows:
             raise ValueError(f"{page}: expected '# SYSTEM: what broke', and below it '<!-- bug: crash -->'")
         system, broke, kind, fault = head.groups()
-        row = f"| {kind} | {system} | [{broke}](found/{page.name}) | {fault} |\n"
-        rows.append((KINDS.index(kind), system.lower(), row))
-    return FOUND_INTRO + "".join(row for *_, row in sorted(rows))
+        rows[kind].append(f"| {system} | [{broke}](found/{page.name}) | {fault} |\n")
+    return FOUND_INTRO + "".join(
+        f"\n{heading}\n\n| system | what broke | fault |\n|---|---|---|\n{''.join(sorted(rows[kind], key=str.lower))}"
+        for kind, heading in FOUND_HEADINGS.items()
+    )
 
 
 def finding_page(name: str) -> str:
