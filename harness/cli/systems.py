@@ -8,8 +8,9 @@ import re
 import shutil
 import subprocess
 import sys
+import textwrap
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from importlib import metadata
 from importlib.util import find_spec
@@ -42,22 +43,44 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="start each one that is installed, and measure how soon it answers and how much it does",
     )
+    parser.add_argument("--markdown", action="store_true", help="print one table, with a row for each system")
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print a table in Markdown. Raises PlanError before that if there is no such system."""
+    """Print a paragraph on each system. Raises PlanError before that if there is no such system."""
     words = options.systems or SYSTEMS
     for word in words:
         subject(word)
-    print_row(COLUMNS + MEASURED * options.measure)
-    print_row(["---"] * (len(COLUMNS) + len(MEASURED) * options.measure))
-    for word in words:
-        print_row([*describe(word), *(measure(word) if options.measure else ())])
+    labels = COLUMNS + MEASURED * options.measure
+    for number, word in enumerate(words):
+        cells = [*describe(word), *(measure(word) if options.measure else ())]
+        if options.markdown:
+            for row in [cells] if number else [labels, ["---"] * len(labels), cells]:
+                print_row(row)
+        else:
+            print_paragraph(dict(zip(labels, cells, strict=True)), has_faults=bool(options.systems))
+    if not options.systems and not options.markdown:
+        print("`crosswind systems NAME` also lists a system's faults.")
     return 0
 
 
-def print_row(cells: tuple[str, ...] | list[str]) -> None:
+def print_row(cells: Sequence[str]) -> None:
     print(f"| {' | '.join(cells)} |", flush=True)
+
+
+def print_paragraph(cells: dict[str, str], *, has_faults: bool) -> None:
+    """Print a system's cells at the width of the terminal. A command stays on one line, so that it can be copied."""
+    name, found, install = (cells.pop(it) for it in COLUMNS[:3])
+    print(f"{name.strip('`')}: {found}")
+    if has_faults or found.startswith("not installed"):
+        for command in re.findall(r"`(.+?)`", install):
+            print(f"  to install: {command}")
+    width = min(shutil.get_terminal_size().columns, 100)
+    for label, text in cells.items():
+        if has_faults or label != "faults":
+            lines = f"  {label}: {text}"
+            print(textwrap.fill(lines, width, subsequent_indent="    ", break_on_hyphens=False))
+    print(flush=True)
 
 
 def describe(word: str) -> list[str]:
