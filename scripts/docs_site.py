@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from pathlib import Path
+from textwrap import dedent
 from typing import Any
 
 import griffe
@@ -16,6 +17,28 @@ import crosswind
 ROOT = Path(__file__).resolve().parents[1]
 # The line of a docstring that explains arguments or attributes, as in "only, skip: a text".
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +", re.MULTILINE)
+# An example is indented, and follows an empty line.
+_EXAMPLE = re.compile(r"(?<=\n\n)((?: {4}.*\n\n?)+)")
+# The API reference has the exported names in this order.
+TASKS = {
+    "Explore an application": "explore Exploration ExplorationFailed IncompleteExploration Command new_key",
+    "Write a scripted test": "start App eventually NoEffect NotInTime Crashed Disk",
+    "Start servers and programs": "Program Postgres MySQL Redis MongoDB RabbitMQ Kafka Minio External Parser",
+    "Test a database or a queue": "run Result System Node Start Fail Compacted Fault",
+    "Judge a history": "judge read_history Recording History Verdict Validity Anomaly",
+    "Errors": "PlanError ClusterError RehearsalError HistoryError RecordError",
+}
+
+
+def api_page() -> str:
+    """Return the API reference. Raises ValueError unless TASKS has each exported name once."""
+    names = " ".join(TASKS.values()).split()
+    if sorted(names) != sorted(crosswind.__all__):
+        raise ValueError(f"TASKS and crosswind.__all__ differ in {sorted({*names} ^ {*crosswind.__all__})}")
+    lines = ["# API reference", "Each of these names is imported from `crosswind`."]
+    for task, listed in TASKS.items():
+        lines += [f"## {task}", *(f"::: crosswind.{name}" for name in listed.split())]
+    return "\n\n".join(lines) + "\n"
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -30,17 +53,16 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         File(str(path.relative_to(ROOT)), str(ROOT), config.site_dir, config.use_directory_urls)
         for path in sorted({*pages, *filter(Path.is_file, linked)})
     ]
-    reference = "# API reference\n\n" + "".join(f"::: crosswind.{name}\n\n" for name in crosswind.__all__)
     theme = [file for file in files if file.src_dir != config.docs_dir]
-    return Files([*theme, *ours, File.generated(config, "api.md", content=reference)])
+    return Files([*theme, *ours, File.generated(config, "api.md", content=api_page())])
 
 
 class ListArguments(griffe.Extension):
-    """Shows the arguments that a docstring explains as a list."""
+    """Shows the arguments that a docstring explains as a list, and its examples as highlighted code."""
 
     def on_instance(self, *, obj: griffe.Object, **_: Any) -> None:
         if obj.docstring:
-            text = (
-                re.sub(r"\n {4,}(?=\S)", " ", obj.docstring.value) if obj.is_function else obj.docstring.value
-            )
-            obj.docstring.value = _ARGUMENT.sub(r"\n- `\1`: ", text)
+            parts = _EXAMPLE.split(obj.docstring.value + "\n")
+            parts[::2] = [_ARGUMENT.sub(r"\n- `\1`: ", re.sub(r"\n {4,}", " ", it)) for it in parts[::2]]
+            parts[1::2] = [f"```python\n{dedent(it).strip()}\n```\n\n" for it in parts[1::2]]
+            obj.docstring.value = "".join(parts)
