@@ -13,6 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Any
 
 from crosswind.harness.explore.state.tracker import (
@@ -79,6 +80,7 @@ class _Table:
     checksum: object = None
     rows: dict[_Row, list[_Row]] = field(default_factory=dict)
     count: int = 0
+    indexes: dict[tuple[int, ...], dict[_Row, set[_Row]]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         key = [at for at, it in enumerate(self.columns) if it.in_key] or range(len(self.columns))
@@ -87,12 +89,21 @@ class _Table:
     def place(self, row: _Row) -> _Row:
         return tuple(row[at] for at in self.locating)
 
+    def index(self, columns: Sequence[int]) -> dict[_Row, set[_Row]]:
+        """Return the places of rows by the values of some columns. It keeps places that no longer fit."""
+        if (key := tuple(columns)) not in self.indexes:
+            self.indexes[key] = defaultdict(set)
+            for place, rows in self.rows.items():
+                for row in rows:
+                    self.indexes[key][_folded(row, key)].add(place)
+        return self.indexes[key]
+
     def where(self, places: Sequence[_Row]) -> str:
         """Match exactly these places. The first comparison uses the index, and the second overrides the collation."""
 
         def match(column: _Column, value: bytes | None) -> str:
             exact = "null" if value is None else f"x'{value.hex()}'"
-            by_index = f"{_name(column.name)} = {column.literal(value)} and " if column.in_key else ""
+            by_index = f"{_name(column.name)} = {column.literal(value)} and " if value is not None else ""
             return f"{by_index}{column.exact()} <=> {exact}"
 
         columns = [self.columns[at] for at in self.locating]
@@ -113,12 +124,13 @@ class Server:
             str, list[tuple[str, list[int], list[int]]]
         ] = {}  # child, its columns, the parent's
         self._counters: object = None
-        self._is_ahead = False
+        self._entries: set[_Row] = set()  # of the logs, as far as they have been followed
+        self._is_ahead = self._has_started = False
         self._delta: Delta = {}
         self._dropped: list[list[str]] = []  # the statements that create the application's triggers again
         self._patiently(self._install)
         self.delta()
-        self._delta = {}
+        self._has_started = True
 
     def _install(self) -> None:
         self._survey()
@@ -204,37 +216,37 @@ class Server:
         if has_ddl := counters != self._counters:
             self._survey()
         tables = {name: it for name, it in self._tables.items() if name not in self._altered}
+        entries = {
+            *self._of_logs("select {name}, max(place), max(whole), count(*) from {log} group by md5(place)")
+        }
         logged: dict[str, dict[_Row, bool]] = defaultdict(dict)
-        for name, is_deleted, place in self._of_logs(
-            "select {name}, max(deleted), place from {log} group by place"
-        ):
+        for name, place, is_whole, _ in entries - self._entries:
             values = (None if it == "-" else bytes.fromhex(it) for it in place.decode().split(",")[1:])
-            logged[name.decode()][tuple(values)] = is_deleted == b"1"
+            logged[name.decode()][tuple(values)] = is_whole == b"1"
         uncertain = {*tables} if has_ddl else set()
         work = [*logged.items()]
         while work:
             name, places = work.pop()
-            before = {place: tables[name].rows.get(place, []) for place in places}
+            before = [(place, row) for place in places for row in tables[name].rows.get(place, ())]
             self._load(name, places)
             for child, ours, theirs in self._cascades.get(name, ()) if may_cascade else ():
-                lost = {
-                    _folded(row, theirs)
-                    for place, rows in before.items()
-                    for row in rows
+                lost = [
+                    row
+                    for place, row in before
                     if places[place]
                     or not any(_same(row, it, theirs) for it in tables[name].rows.get(place, ()))
-                }
+                ]
                 if lost and child in tables:
                     uncertain.add(child)
-                    rows_of, seen = tables[child].rows.items(), logged[child]
-                    hit = [
-                        at
-                        for at, rows in rows_of
-                        for it in rows
-                        if _folded(it, ours) in lost and not seen.get(at)
-                    ]
-                    seen.update(dict.fromkeys(hit, True))
-                    work.append((child, dict.fromkeys(hit, True)))
+                    index, seen = tables[child].index(ours), logged[child]
+                    hit = {
+                        at: True
+                        for it in lost
+                        for at in index.get(_folded(it, theirs), ())
+                        if not seen.get(at)
+                    }
+                    seen.update(hit)
+                    work.append((child, hit))
         for name, table in tables.items():
             if not table.log:
                 if (checksum := self._sql(f"checksum table {name}")) != table.checksum:
@@ -242,7 +254,7 @@ class Server:
                 table.checksum = checksum
             elif name in uncertain and int(self._sql(f"select count(*) from {name}")[0][0]) != table.count:
                 self._load(name, None)
-        self._counters = counters
+        self._counters, self._entries = counters, entries
 
     def _of_logs(self, query: str) -> list[Any]:
         tables = ((name, it.log) for name, it in self._tables.items() if it.log and name not in self._altered)
@@ -264,7 +276,10 @@ class Server:
             if new:
                 table.rows[place] = new
             if old != new:
-                add(self._delta, [((name, it), -1) for it in old] + [((name, it), 1) for it in new])
+                if self._has_started:
+                    add(self._delta, [((name, it), -1) for it in old] + [((name, it), 1) for it in new])
+                for (columns, index), row in product(table.indexes.items(), new):
+                    index[_folded(row, columns)].add(place)
                 table.count += len(new) - len(old)
 
     def restore(self, wanted: Delta) -> None:
@@ -283,7 +298,7 @@ class Server:
                 for name, _ in self._of_logs("select {name}, 1 from {log} limit 1"):
                     self._sql(f"delete from {self._tables[name.decode()].log}")
                 self._sql("commit")
-                self._is_ahead = False
+                self._is_ahead, self._entries = False, set()
 
         for _ in range(3):  # a late write may have reached a table whose triggers were still there
             self._patiently(write)
@@ -377,22 +392,22 @@ class Server:
     def close(self) -> None:
         if self._connection and self._connection.open:
             self._connection.close()
-        self._connection = self._counters = None
+        self._connection, self._counters, self._entries = None, None, set()
 
 
 def _tracking(table: _Table, schema: str, name: str, number: int) -> str:
-    """Return the statements that create a table's log and triggers."""
+    """Return the statements that create a table's log and triggers. An entry tells whether a whole row came or went."""
 
-    def entry(row: str, is_deleted: int) -> str:
+    def entry(row: str, is_whole: int) -> str:
         values = "".join(f", ifnull(hex({table.columns[at].exact(row)}), '-')" for at in table.locating)
-        return f"(concat_ws(',', ''{values}), {is_deleted})"
+        return f"(concat_ws(',', ''{values}), {is_whole})"
 
     entries = {
-        "insert": entry("new.", 0),
+        "insert": entry("new.", 1),
         "update": f"{entry('old.', 0)}, {entry('new.', 0)}",
         "delete": entry("old.", 1),
     }
-    return f"create table crosswind.log{number} (place longblob, deleted bool) engine InnoDB;" + ";".join(
+    return f"create table crosswind.log{number} (place longblob, whole bool) engine InnoDB;" + ";".join(
         f"""create trigger {_name(schema, f"crosswind_{event}_{number}")} after {event} on {_name(schema, name)}
         for each row insert into crosswind.log{number} values {values}"""
         for event, values in entries.items()
