@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from crosswind.harness.errors import PlanError, RehearsalError
     from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, explore, new_key
     from crosswind.harness.explore.disk.command import Command
+    from crosswind.harness.explore.judgement.actions import Rules
     from crosswind.harness.recording import Recording
     from crosswind.harness.run import Result
     from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime, eventually, start
@@ -41,7 +42,17 @@ if TYPE_CHECKING:
     from crosswind.reports.stored.record import RecordError
     from crosswind.system.interface import Compacted, Fail, Fault, Node, Start, System
     from crosswind.system.program import Program
-    from crosswind.system.servers import External, Kafka, Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis
+    from crosswind.system.servers import (
+        External,
+        Kafka,
+        Minio,
+        MongoDB,
+        MySQL,
+        Postgres,
+        RabbitMQ,
+        Redis,
+        Stub,
+    )
 
 __all__ = [
     "Anomaly",
@@ -76,7 +87,9 @@ __all__ = [
     "Redis",
     "RehearsalError",
     "Result",
+    "Rules",
     "Start",
+    "Stub",
     "System",
     "Validity",
     "Verdict",
@@ -101,6 +114,7 @@ _HOMES = {
     "harness.errors": ("PlanError", "RehearsalError"),
     "harness.explore": ("ExplorationFailed", "IncompleteExploration", "explore", "new_key"),
     "harness.explore.disk.command": ("Command",),
+    "harness.explore.judgement.actions": ("Rules",),
     "harness.recording": ("Recording",),
     "harness.run": ("Result",),
     "harness.scripted": ("App", "Crashed", "NoEffect", "NotInTime", "eventually", "start"),
@@ -108,7 +122,17 @@ _HOMES = {
     "reports.stored.record": ("RecordError",),
     "system.interface": ("Compacted", "Fail", "Fault", "Node", "Start", "System"),
     "system.program": ("Program",),
-    "system.servers": ("External", "Kafka", "Minio", "MongoDB", "MySQL", "Postgres", "RabbitMQ", "Redis"),
+    "system.servers": (
+        "External",
+        "Kafka",
+        "Minio",
+        "MongoDB",
+        "MySQL",
+        "Postgres",
+        "RabbitMQ",
+        "Redis",
+        "Stub",
+    ),
 }
 
 

@@ -112,6 +112,10 @@ class Account:
         """Note that a case was not tried, or not checked."""
         self._put(Entry(unit, str(case), size or self._size(unit, case), 0, reason, effect))
 
+    def enter(self, entry: Entry) -> None:
+        """Take over an entry of another account."""
+        self._put(entry)
+
     def select(self, unit: str, cases: Iterable[_Case], why_not: Callable[[_Case], str]) -> list[_Case]:
         """Enter the cases, and return those against which `why_not` gives no reason."""
         chosen = []

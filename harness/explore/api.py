@@ -3,43 +3,42 @@
 from __future__ import annotations
 
 import inspect
-import math
 import os
 import re
 import shlex
 import sys
-import time
 import warnings
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, closing
 from functools import partial
-from pathlib import Path
 from typing import Any, Literal
 
 from crosswind.checkers.verdict import Validity
-from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.clusters.proxies.taps import LATE_S
-from crosswind.clusters.user.decryption import NotDecrypted
 from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.arguments import check_times, limits_of, links_of, local_system
 from crosswind.harness.explore.disk.command import Command
 from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
+from crosswind.harness.explore.ending import reporting, search_within
 from crosswind.harness.explore.explorer import Explorer
 from crosswind.harness.explore.jobs import count_jobs
+from crosswind.harness.explore.judgement.actions import Rules
+from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.scenarios import cases_of
 from crosswind.harness.explore.points import AT_DISK, Selection, fault_names
 from crosswind.harness.explore.progress import Progress
 from crosswind.harness.explore.races import OrderedScenario, RaceExplorer
 from crosswind.harness.explore.runner import Runner
 from crosswind.harness.explore.scenario import Scenario
 from crosswind.harness.explore.spelling import spell
-from crosswind.harness.explore.stopping import AT_CTRL_C, Limits, Stopped, note_stop
-from crosswind.harness.scripted import App, Crashed, NoEffect, start
-from crosswind.harness.scripted.clusters import links_to_decrypt, system_of
+from crosswind.harness.scripted import App, start
+from crosswind.harness.scripted.clusters import links_to_decrypt
+from crosswind.reports.exploration import judgement
 from crosswind.reports.exploration.order import RACE
-from crosswind.reports.exploration.page import EXPLORATIONS, write_report
 from crosswind.reports.exploration.result import RECOVER_S, TRIAL_VARIABLE, Exploration
 from crosswind.reports.exploration.text import summary
 from crosswind.reports.secrets import Secrets, learn
@@ -47,6 +46,7 @@ from crosswind.system.description import Description
 
 # A search fills in the result. Its options are checked before, so that a wrong one starts nothing.
 _Search = Callable[[Exploration, Progress, Selection], None]
+_Scenario = Callable[[App, str], object]
 _Disks = AbstractContextManager[NewSubject]
 
 
@@ -63,7 +63,7 @@ class IncompleteExploration(UserWarning):
 @checks_keywords
 def explore(
     system: SystemLike | Roles,
-    scenario: Callable[[App, str], object] | Callable[[Command, str], object],
+    scenario: _Scenario | tuple[_Scenario, _Scenario] | Callable[[Command, str], object],
     faults: str | Sequence[str] | None = None,
     *,
     check: Callable[[App, str, bool], object] | Callable[[Command, str, bool], object] | None = None,
@@ -85,6 +85,7 @@ def explore(
     fail_fast: bool | None = None,
     time_limit_s: float | None = None,
     jobs: int | Literal["auto"] = 1,
+    judge: bool | Rules = False,
 ) -> Exploration:
     """Run a scenario without faults, then with each fault at each exchange.
 
@@ -115,22 +116,37 @@ def explore(
     fail_fast:  end at the first confirmed failure; by default, if pytest runs with -x
     time_limit_s: end the whole search after this time; a pass is then incomplete
     jobs:       how many clusters try faults at exchanges at once, each in a fork of this process; or "auto"
+    judge:      True, or `crosswind.Rules`: judge by the stores, so that the scenario needs no assertions. By default
+                it then gets all faults and races itself; a tuple of two scenarios is their race
     """
     __tracebackhide__ = True
+    if judge is not False:
+        if check is not None or not (judge is True or isinstance(judge, Rules)):
+            raise PlanError(f"judge={judge!r:.80}: expected True or crosswind.Rules(…), and no `check`")
+        cases, line = cases_of(scenario, faults), _command(str, None)
+        judged = explore_cases(
+            system, cases, Rules() if judge is True else judge, faults, title=cases[0].name, command=lambda _: line,
+            only=only, skip=skip, allow_gaps=allow_gaps, repeats=repeats, seed=seed, network=network, depth=depth,
+            budget_s=budget_s, decrypt=decrypt, switches=switches, fail_fast=fail_fast, time_limit_s=time_limit_s,
+            jobs=jobs, prints_summary=False,
+        )  # fmt: skip
+        return _announce(judged, judgement.summary(judged))
+    if isinstance(scenario, tuple):
+        raise PlanError("two scenarios race only with judge=True; otherwise call app.together in one")
     on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
     names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
     others, is_race = [it for it in names if it != RACE], RACE in names
     is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
     try:
-        _check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
-        limits = _limits(fail_fast, time_limit_s)
+        check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
+        limits = limits_of(fail_fast, time_limit_s)
         if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
             raise PlanError(f"depth={depth!r}: expected 1, or without `check` 2")
         if is_race and (on_disk or depth != 1):
             raise PlanError(f'"{RACE}" goes with neither `check` nor depth=2; explore these in another call')
         chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
         run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
-        described, allowed_links = _local(system), _links(allow_gaps)
+        described, allowed_links = local_system(system), links_of(allow_gaps)
         job_count, why_one = count_jobs(jobs), _why_one_job(described, on_disk or is_race)
         if decrypt and on_disk:
             raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
@@ -166,60 +182,13 @@ def explore(
     if why_one and job_count > 1:
         print(f"jobs={jobs!r} has no effect: {why_one}")
     with (
-        _reporting(result, hide),
+        reporting(result, lambda: hide(summary(result))),
         closing(Progress(result, limits)) as progress,
         closing(run),
         closing(runner),
     ):
-        _search_within(limits, partial(search, result, progress, chosen), result, progress, runner)
+        search_within(limits, partial(search, result, progress, chosen), result, progress, runner)
     return _announce(result, hide(summary(result)))
-
-
-def _search_within(
-    limits: Limits, search: Callable[[], None], result: Exploration, progress: Progress, runner: Runner
-) -> None:
-    """Run a search. If a limit or Ctrl-C ends it, enter what it has left. Only Ctrl-C is raised again."""
-    try:
-        with limits.interrupting():
-            search()
-    except KeyboardInterrupt as stop:
-        result.finished = isinstance(stop, Stopped)
-        note_stop(result, str(stop) if result.finished else AT_CTRL_C)
-        progress.record_suspects()
-        with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
-            runner.close()
-        if not result.finished:
-            raise
-
-
-@contextmanager
-def _reporting(result: Exploration, hide: Callable[[str], str]) -> Iterator[None]:
-    """Write the report however the block ends. After Ctrl-C, print the summary too."""
-    began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
-    try:
-        yield
-    except NotDecrypted as error:
-        raise error.with_traceback(None) from None
-    finally:
-        result.seconds = time.monotonic() - began_s
-        if result.finished or result.stopped or result.trials or result.baseline.error:
-            try:
-                result.report = write_report(result, parent)
-            except OSError as error:
-                print(f"The report could not be written: {error}", file=sys.stderr)
-        if result.stopped == AT_CTRL_C:
-            print(said := hide(summary(result)), flush=True)
-            if "test" in SESSION:
-                SESSION["interrupted"] = said
-
-
-def _limits(fail_fast: object, time_limit_s: float | None) -> Limits:
-    """Return the limits of a search. Raises PlanError."""
-    if time_limit_s is not None:
-        _check_times(None, time_limit_s=time_limit_s)
-    if fail_fast not in (None, True, False):
-        raise PlanError(f"fail_fast={fail_fast!r}: expected True or False")
-    return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s)
 
 
 def _why_one_job(system: Any, is_other_search: bool) -> str:
@@ -275,13 +244,6 @@ def _announce(result: Exploration, said: str) -> Exploration:
     return result
 
 
-def _check_times(budget_s: float | None, **times: float) -> None:
-    """Raise PlanError for a time that makes no sense."""
-    for name, value in (times if budget_s is None else times | {"budget_s": budget_s}).items():
-        if not isinstance(value, (int, float)) or not 0 < value < math.inf:
-            raise PlanError(f"{name}={value!r}: expected a number of seconds above 0")
-
-
 def _command(hide: Callable[[str], str], seed: int | None) -> str:
     """Return the shell command that explores again. seed: if the trials depend on it"""
     if "test" not in SESSION:
@@ -289,21 +251,3 @@ def _command(hide: Callable[[str], str], seed: int | None) -> str:
     options = {"network": SESSION.get("network") or None, "seed": seed}
     flags = [f"{flag(name)}={value}" for name, value in options.items() if value is not None]
     return shlex.join(["pytest", current_test(), *flags])
-
-
-def _links(allow_gaps: object) -> list[str]:
-    """Return the links that `allow_gaps` names. Raises PlanError."""
-    if not allow_gaps or isinstance(allow_gaps, int):
-        return []
-    try:
-        return [f"{caller} -> {server}" for caller, server in parse_links("allow_gaps", allow_gaps)]
-    except ValueError as error:
-        raise PlanError(str(error)) from None
-
-
-def _local(system: Any) -> Any:
-    """Return the object that describes the system. Raises PlanError if no proxy can watch its traffic."""
-    described = system_of(system, {})
-    if isinstance(described, str) or not Description.of(described).is_local:
-        raise PlanError("explore needs local roles; for a server in a container, use crosswind.External")
-    return described

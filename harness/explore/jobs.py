@@ -105,6 +105,11 @@ class Jobs:
             ended.append((self._busy.pop(pipe), answer if isinstance(answer, Attempt) else None))
         return ended
 
+    def drain(self) -> None:
+        """Wait for the attempts that are under way, and drop them."""
+        while self._busy:
+            self.collect()
+
     def finish(self) -> None:
         """Let the idle processes end their clusters in order, which may still show a problem or a stranger."""
         for pipe in self._idle:

@@ -28,6 +28,10 @@ class Progress:
                     os.open("/dev/tty", os.O_WRONLY | os.O_NOCTTY), "w", encoding="utf-8"
                 )
                 self._status = StatusLine(self._terminal, is_on=True, after_cursor=True)
+        self._announce()
+
+    def _announce(self) -> None:
+        result = self._result
         print(f"exploring {result.scenario} on {result.system}, seed {result.seed}", flush=True)
 
     def doing(self, what: str) -> None:

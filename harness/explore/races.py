@@ -138,7 +138,7 @@ class RaceExplorer:
                 self._repeat(*single)
             else:
                 self._search()
-            self._runner.close()
+            self._finish()
             result.finished = True
         except FailsWithoutFault as error:
             result.baseline = self._describe(error.trial, self._scenario.traces[-1])
@@ -149,6 +149,9 @@ class RaceExplorer:
             for trial in self._passed:
                 if trial is not result.baseline and trial is not result.beside:
                     trial.steps = []
+
+    def _finish(self) -> None:
+        self._runner.close()
 
     def _survey(self) -> None:
         """Warm up in the first order. If that fails and may be a race itself, warm up without an order."""

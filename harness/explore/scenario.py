@@ -41,9 +41,9 @@ class Scenario:
     def __init__(
         self, function: Callable[..., object], timeout_s: float, check: Callable[..., object] | None = None
     ) -> None:
-        _expect_function("scenario", function, "two", "app", "key")
+        expect_function("scenario", function, "two", "app", "key")
         if check is not None:
-            _expect_function("check", check, "three", "app", "key", "finished")
+            expect_function("check", check, "three", "app", "key", "finished")
         self.function, self._check, self._timeout_s = function, check, timeout_s
         # The caller's thread may be running a loop already.
         self._thread, self._loop = ThreadPoolExecutor(1, "scenario"), asyncio.Runner()
@@ -115,7 +115,7 @@ class Scenario:
             raise Stuck(self._too_late)
 
 
-def _expect_function(name: str, function: Callable[..., object], count: str, *arguments: str) -> None:
+def expect_function(name: str, function: Callable[..., object], count: str, *arguments: str) -> None:
     try:
         inspect.signature(function).bind(*arguments)
     except TypeError:

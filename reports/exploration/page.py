@@ -9,7 +9,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from crosswind.reports.exploration import race_text, text
+from crosswind.reports.exploration import judgement, race_text, text
 from crosswind.reports.exploration.diagram import diagram
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
@@ -30,7 +30,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
     failed = [trial for group in groups for trial in group]
     untried = [it for it in result.account if it.tried < it.size and it.unit not in _UNCOUNTED]
     page = page_of(
-        "exploration.html",
+        "judgement.html" if isinstance(result, judgement.Judgement) else "exploration.html",
         result=result,
         failed=failed,
         groups=groups,
@@ -39,6 +39,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
         uncounted=_UNCOUNTED,
         assumptions=[it.case for it in result.account if it.unit == ASSUMPTIONS],
         text=text,
+        judgement=judgement,
         race_text=race_text,
         diagram=diagram,
         badges=_BADGES,
@@ -47,5 +48,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
     path.write_text(page, encoding="utf-8")
     verdict = {"validity": result.validity.value, "complete": result.complete, "gaps": result.gaps}
     facts = verdict | asdict(result) | {"report": path.name, "account": [*map(asdict, result.account)]}
+    if isinstance(result, judgement.Judgement):
+        facts["findings"] = [{"name": it.name} | asdict(it) for it in result.findings]
     (directory / "exploration.json").write_text(json.dumps(facts, indent=1), encoding="utf-8")
     return path

@@ -61,7 +61,7 @@ def details(result: Exploration) -> list[str]:
     failed = [*result.having(Outcome.FAIL, Outcome.FLAKY), *[result.baseline] * bool(result.baseline.error)]
     if failed:
         where = [f"        {failed[0].where}"] * bool(failed[0].where and failed[0] is not result.baseline)
-        return [*where, "", *_steps(failed[0]), *remarks(failed[0])] if failed[0].steps else where
+        return [*where, "", *step_lines(failed[0]), *remarks(failed[0])] if failed[0].steps else where
     lines = [
         f"Note: {it.reason}." for it in result.account if (it.unit, it.effect) == (BLIND_SPOTS, Effect.NONE)
     ]
@@ -82,7 +82,8 @@ def remarks(trial: Trial) -> list[str]:
     return [hold, *([chance] if AT_ONCE in trial.order else []), *(f"Doubt: {it}." for it in trial.guesses)]
 
 
-def _steps(trial: Trial) -> list[str]:
+def step_lines(trial: Trial) -> list[str]:
+    """Return a line for each step near a switch."""
     steps, lines = trial.steps, list[str]()
     turns = [at for at, it in enumerate(steps) if not at or it.actor != steps[at - 1].actor]
     width, links = (

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.account import Account, Effect
+from crosswind.reports.exploration.finding import Finding
 from crosswind.reports.exploration.order import RACE, WITH, Step
 
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
@@ -177,6 +178,10 @@ class Trial:
     guesses: list[str] = field(default_factory=list)
     # Whether the scenario had returned when the fault hit.
     after_checks: bool = False
+    # Of a judgement by the stores: the name of its case, the rule that it broke, and the differences that were excused.
+    case: str = ""
+    finding: Finding | None = None
+    excused: list[str] = field(default_factory=list)
 
     @property
     def name(self) -> str:

@@ -1,0 +1,49 @@
+"""Checks the arguments that all kinds of search share."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+from crosswind.clusters.proxies.link_names import parse_links
+from crosswind.harness.defaults import SESSION
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.scripted.clusters import system_of
+from crosswind.system.description import Description
+
+
+def limits_of(fail_fast: object, time_limit_s: float | None) -> Limits:
+    """Return the limits of a search. Raises PlanError."""
+    if time_limit_s is not None:
+        check_times(None, time_limit_s=time_limit_s)
+    if fail_fast not in (None, True, False):
+        raise PlanError(f"fail_fast={fail_fast!r}: expected True or False")
+    return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s)
+
+
+def check_times(budget_s: float | None, **times: float) -> None:
+    """Raise PlanError for a time that makes no sense."""
+    for name, value in (times if budget_s is None else times | {"budget_s": budget_s}).items():
+        if not isinstance(value, (int, float)) or not 0 < value < math.inf:
+            raise PlanError(f"{name}={value!r}: expected a number of seconds above 0")
+
+
+def links_of(allow_gaps: object) -> list[str]:
+    """Return the links that `allow_gaps` names. Raises PlanError."""
+    if not allow_gaps or isinstance(allow_gaps, int):
+        return []
+    try:
+        return [f"{caller} -> {server}" for caller, server in parse_links("allow_gaps", allow_gaps)]
+    except ValueError as error:
+        raise PlanError(str(error)) from None
+
+
+def local_system(system: Any) -> Any:
+    """Return the object that describes the system. Raises PlanError if no proxy can watch its traffic."""
+    described = system_of(system, {})
+    if isinstance(described, str) or not (
+        Description.of(described).is_local or Description.of(described).way == "compose"
+    ):
+        raise PlanError("explore needs local roles; for a server in a container, use crosswind.External")
+    return described

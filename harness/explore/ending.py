@@ -1,0 +1,56 @@
+"""Ends every kind of search in the same way: within its limits, and with a report."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from crosswind.clusters.user.decryption import NotDecrypted
+from crosswind.harness.defaults import SESSION
+from crosswind.harness.explore.progress import Progress
+from crosswind.harness.explore.runner import Runner
+from crosswind.harness.explore.stopping import AT_CTRL_C, Limits, Stopped, note_stop
+from crosswind.harness.scripted import Crashed, NoEffect
+from crosswind.reports.exploration.page import EXPLORATIONS, write_report
+from crosswind.reports.exploration.result import Exploration
+
+
+def search_within(
+    limits: Limits, search: Callable[[], None], result: Exploration, progress: Progress, runner: Runner
+) -> None:
+    """Run a search. If a limit or Ctrl-C ends it, enter what it has left. Only Ctrl-C is raised again."""
+    try:
+        with limits.interrupting():
+            search()
+    except KeyboardInterrupt as stop:
+        result.finished = isinstance(stop, Stopped)
+        note_stop(result, str(stop) if result.finished else AT_CTRL_C)
+        progress.record_suspects()
+        with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
+            runner.close()
+        if not result.finished:
+            raise
+
+
+@contextmanager
+def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]:
+    """Write the report however the block ends. After Ctrl-C, print the summary too."""
+    began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
+    try:
+        yield
+    except NotDecrypted as error:
+        raise error.with_traceback(None) from None
+    finally:
+        result.seconds = time.monotonic() - began_s
+        if result.finished or result.stopped or result.trials or result.baseline.error:
+            try:
+                result.report = write_report(result, parent)
+            except OSError as error:
+                print(f"The report could not be written: {error}", file=sys.stderr)
+        if result.stopped == AT_CTRL_C:
+            print(said := summary(), flush=True)
+            if "test" in SESSION:
+                SESSION["interrupted"] = said

@@ -1,0 +1,250 @@
+"""Explores cases without assertions: one after another on one cluster, with one result and one report."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Literal
+
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.adapters.system import misspelled
+from crosswind.harness.arguments import Roles, SystemLike
+from crosswind.harness.defaults import seed_of_test
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.arguments import check_times, limits_of, links_of, local_system
+from crosswind.harness.explore.ending import reporting, search_within
+from crosswind.harness.explore.jobs import Jobs, count_jobs
+from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.learning import NotJudged
+from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.searches import CaseProgress, FaultSearch, RaceSearch
+from crosswind.harness.explore.points import ALL, Selection, fault_names
+from crosswind.harness.explore.progress import Progress
+from crosswind.harness.explore.runner import FailsWithoutFault
+from crosswind.harness.explore.state import StoreError, Stores, gaps_of
+from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.explore.survey import note_strangers
+from crosswind.harness.scripted import App, Crashed, start
+from crosswind.harness.scripted.clusters import links_to_decrypt
+from crosswind.reports.account import Account, Effect
+from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line, summary
+from crosswind.reports.exploration.order import RACE
+from crosswind.reports.exploration.result import (
+    ASSUMPTIONS,
+    BLIND_SPOTS,
+    FAULTS,
+    ORDERS,
+    PAIRS,
+    TRIAL_VARIABLE,
+    Exploration,
+    Outcome,
+)
+from crosswind.reports.secrets import Secrets, learn
+from crosswind.system.description import Description
+
+CASES = "cases"
+Recorder = Callable[[App, Stores, Account], Sequence[Case]]
+
+
+def explore_cases(
+    system: SystemLike | Roles,
+    cases: Sequence[Case] | Recorder,
+    rules: Rules,
+    faults: str | Sequence[str] | None = None,
+    *,
+    title: str,
+    command: Callable[[Case], str],
+    only: str | re.Pattern[str] = "",
+    skip: str | re.Pattern[str] = "",
+    allow_gaps: bool | str | Sequence[str] = False,
+    repeats: int = 10,
+    seed: int | None = None,
+    network: str | None = None,
+    depth: int = 1,
+    budget_s: float | None = None,
+    decrypt: str | Sequence[str] = (),
+    switches: int = 1,
+    fail_fast: bool | None = None,
+    time_limit_s: float | None = None,
+    jobs: int | Literal["auto"] = 1,
+    prints_summary: bool = True,
+) -> Judgement:
+    """Explore each case, print the summary, and return the result. Raises PlanError and ClusterError.
+
+    cases:   or a function that records them on the running cluster, and enters what it leaves out in the account
+    faults:  by default all, but for those that probably repeat others. With "race" alone, only races are explored
+    command: returns the shell line that explores one case again. The other arguments are those of `explore`
+    """
+    trial, limits = os.environ.get(TRIAL_VARIABLE, ""), limits_of(fail_fast, time_limit_s)
+    described, allowed_links, job_count = local_system(system), links_of(allow_gaps), count_jobs(jobs)
+    _check(rules, described, budget_s, depth, switches)
+    is_order = trial.startswith(RACE)
+    names = [it for it in fault_names(ALL if faults is None else faults) if it != RACE]
+    selection = Selection(names, only, skip, repeats, "" if is_order else trial, in_orders=not names)
+    decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
+    seed, hide = seed_of_test() if seed is None else seed, Secrets(described).hide
+    learn(described)
+    runner = CaseRunner(
+        partial(start, system, seed=seed, network=network, decrypt=decrypted),
+        rules,
+        trial if is_order else "",
+    )
+    result = Judgement(
+        "its roles", hide(title), False, "", seed, bool(allow_gaps) and not allowed_links,
+        warnings=misspelled(described), allowed_links=allowed_links, decrypted=decrypted, is_recorded=callable(cases),
+    )  # fmt: skip
+    # One trial belongs to one kind of case, and so does a list of faults that is only "race".
+    sizes = [2] if is_order or not names else [1] if trial else [1, 2]
+    pairs_s = (budget_s or 300.0) if depth == 2 else None
+    search = _Search(
+        runner, Jobs(runner), result, limits, selection, lambda it: hide(command(it)), faults is None,
+        switches, budget_s or 60.0, pairs_s,
+    )  # fmt: skip
+    if callable(cases) and job_count > 1:
+        print(f"jobs={jobs!r} has no effect: a recording fits only the cluster on which it was made")
+    with (
+        reporting(result, lambda: summary(result)),
+        closing(Progress(result, limits)) as progress,
+        closing(runner.scenario),
+        closing(runner),
+    ):
+        try:
+            run = partial(search.run, cases, sizes, 1 if trial or callable(cases) else job_count)
+            search_within(limits, run, result, progress, runner)
+        except StoreError as error:
+            raise PlanError(str(error)) from None
+    if prints_summary:
+        print(summary(result), flush=True)
+    return result
+
+
+def _check(rules: Rules, described: object, budget_s: float | None, depth: int, switches: int) -> None:
+    """Raise PlanError for an option that makes no sense."""
+    times = {"quiet_s": rules.quiet_s, "within_s": rules.within_s, "timeout_s": rules.timeout_s}
+    check_times(budget_s, **{name: it for name, it in times.items() if it is not None})
+    if type(depth) is not int or depth not in (1, 2):
+        raise PlanError(f"depth={depth!r}: expected 1 or 2")
+    if type(switches) is not int or switches < 0:
+        raise PlanError(f"switches={switches!r}: expected a whole number from 0")
+    lists = {"ignore": rules.ignore, "cache": rules.cache, "restart": rules.restart, "known": rules.known}
+    for name, texts in lists.items():
+        if not isinstance(texts, (list, tuple)) or not all(isinstance(it, str) for it in texts):
+            raise PlanError(f"{name}={texts!r}: expected a list of texts")
+    for pattern in (*rules.ignore, *rules.cache):
+        try:
+            re.compile(pattern)
+        except re.error as error:
+            raise PlanError(f"{pattern!r} in `ignore` or `cache` is no regular expression: {error}") from None
+    roles = Description.of(described).parts
+    for name in (it for it in rules.restart if roles and it not in roles):
+        raise PlanError(f"restart: there is no role {name!r}; there are: {', '.join(roles)}")
+
+
+@dataclass(slots=True)
+class _Search:
+    """The search through all cases."""
+
+    runner: CaseRunner
+    jobs: Jobs
+    result: Judgement
+    limits: Limits
+    selection: Selection
+    command: Callable[[Case], str]
+    is_thinned: bool
+    switches: int
+    budget_s: float
+    pairs_s: float | None
+
+    def run(self, cases: Sequence[Case] | Recorder, sizes: Sequence[int], job_count: int) -> None:
+        runner, result = self.runner, self.result
+        if callable(cases):
+            runner.ensure_cluster()
+            runner.keeps_cluster = True
+            cases = cases(runner.bench.app, runner.bench.stores, result.account)
+        # Races come first, since they take few trials and find most.
+        runner.cases = sorted(
+            (it for it in cases if len(it.actions) in sizes), key=lambda it: -len(it.actions)
+        )
+        for case in runner.cases:
+            result.account.add(CASES, case.name)
+        try:
+            with closing(self.jobs):
+                self.jobs.start(job_count if any(len(it.actions) == 1 for it in runner.cases) else 1)
+                for place, case in enumerate(runner.cases):
+                    runner.place = place
+                    self._explore(case)
+                self.jobs.finish()
+            runner.close()
+            result.finished = True
+        finally:
+            result.warnings += [f"a job has ended early: {it}" for it in dict.fromkeys(self.jobs.problems)]
+            note_strangers(runner, result)
+        found = {name for it in result.findings for name in it.names}
+        if gone := [it for it in runner.rules.known if it not in found]:
+            result.note(f"listed as known, but not found in this exploration: {', '.join(gone)}")
+
+    def _explore(self, case: Case) -> None:
+        runner, whole, is_race = self.runner, self.result, len(case.actions) > 1
+        entry = CaseResult(case.name, [it.name for it in case.actions])
+        result = Exploration(
+            whole.system, case.name, False, self.command(case), whole.seed, whole.allow_gaps,
+            allowed_links=whole.allowed_links, blocking_links=whole.blocking_links,
+            switches=self.switches if is_race else None,
+        )  # fmt: skip
+        with closing(CaseProgress(result, whole, self.limits, runner)) as progress:
+            progress.doing("learning what it does without faults")
+            runner.ensure_cluster()
+            whole.cases.append(entry)
+            try:
+                expected = runner.expected
+                entry.changes = expected.changes
+                try:
+                    if is_race:
+                        runner.scenario.order = ""
+                        no_faults = Selection([], "", "", 1, "", in_orders=True)
+                        RaceSearch(runner, runner.scenario, result, progress, self.budget_s).explore(
+                            no_faults
+                        )
+                    else:
+                        faults = FaultSearch(
+                            runner, self.jobs, result, progress, self.pairs_s, self.is_thinned
+                        )
+                        faults.explore(self.selection)
+                finally:
+                    progress.record_suspects()
+                    whole.note(*expected.comparison.unjudged, *runner.bench.stores.notes)
+                    whole.masks = sorted({*whole.masks, *expected.comparison.masks.listed()})
+                    self._merge(result, entry)
+            except (NotJudged, StoreError, Crashed, FailsWithoutFault) as error:
+                self.jobs.drain()
+                entry.problem = (
+                    error.trial.error
+                    if isinstance(error, FailsWithoutFault)
+                    else str(error).partition("\n")[0]
+                )
+                entry.validity = error.validity if isinstance(error, NotJudged) else Validity.UNKNOWN
+            whole.account.tried(CASES, case.name)
+            progress.say(case_line(entry))
+
+    def _merge(self, result: Exploration, entry: CaseResult) -> None:
+        """Enter the account and the verdict of a case in the whole result."""
+        whole, account = self.result, result.account
+        for gap in [*self.runner.bench.stores.gaps, *gaps_of(self.runner.bench.app)]:
+            account.leave_out(BLIND_SPOTS, gap, gap, Effect.UNKNOWN)
+        for it in account:
+            is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
+            whole.account.enter(it if is_shared else replace(it, case=f"{entry.name}: {it.case}"))
+        whole.roles, entry.trials = result.roles, len(result.trials)
+        unit = ORDERS if result.switches is not None else PAIRS if account.count(PAIRS).tried else FAULTS
+        if result.failures:
+            entry.validity = Validity.NO
+        elif not result.having(Outcome.FLAKY):
+            entry.validity = account.validity(unit, allow_gaps=whole.allow_gaps)
+        if entry.validity is not Validity.NO and unit == ORDERS and result.finished and not result.overlapped:
+            entry.validity, entry.problem = Validity.VACUOUS, f"the two runs of {entry.name} never overlapped"
+        elif entry.validity is Validity.VACUOUS and not whole.stopped:
+            entry.problem = f"no fault was tried on {entry.name}"

@@ -1,0 +1,166 @@
+"""One cluster on which actions run again and again, each time from the same state."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, wait
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules, folder
+from crosswind.harness.explore.judgement.replies import with_status
+from crosswind.harness.explore.state import Masks, Snapshot, State, Stores, View, stores_of
+from crosswind.harness.explore.traffic import Traffic
+from crosswind.harness.scripted import App
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.result import Message
+
+# How long the stores must stay unchanged until unknown work counts as ended: with a worker, which may poll once a
+# second; in the first run of an action; and where all work has ended before the reply.
+_WORKER_QUIET_S, _FIRST_QUIET_S, _POLL_S = 1.3, 0.3, 0.02
+# How long work may be late after a fault, if some goes on after the reply, and if none was seen to.
+_LATE_WITHIN_S, _WITHIN_S = 5.0, 0.1
+# How much longer a state that never stops changing is watched.
+_RESTLESS_S = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """Actions that ran one after another. calls: the labels of the first one's own exchanges"""
+
+    replies: tuple[Reply, ...]
+    state: State
+    calls: Sequence[str] = ()
+    messages: Sequence[Message] = ()
+    seconds: float = 0.0
+
+
+class Bench:
+    """The stores and the programs of a cluster.
+
+    is_late: whether work goes on after replies. gap_s: the longest pause that was seen within such work
+    """
+
+    def __init__(self, app: App, rules: Rules, traffic: Traffic, stack: ExitStack) -> None:
+        self.app, self.rules, self.traffic = app, rules, traffic
+        found, files = stores_of(app), folder(app)
+        self.kinds = {app.roles.get(it.name, it.name): it.kind for it in found}
+        self.programs = [it for it, role in app.roles.items() if role not in {*self.kinds, *app.external}]
+        self._has_worker = self.is_late = any(not app.node(it).address for it in self.programs)
+        self.gap_s, self._seen = 0.0, set[str]()
+        if rules.prepare:
+            rules.prepare(app)
+            time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._has_worker else 0))
+        self.stores = stack.enter_context(Stores(found, folders=[files]))
+
+    @property
+    def quiet_s(self) -> float:
+        """Return how long the stores must stay unchanged until work whose end is not known counts as ended."""
+        if self.rules.quiet_s:
+            return self.rules.quiet_s
+        least_s = _WORKER_QUIET_S if self._has_worker else _FIRST_QUIET_S if self.is_late else _POLL_S
+        return max(least_s, 2 * self.gap_s)
+
+    @property
+    def within_s(self) -> float:
+        return self.rules.within_s or max(_LATE_WITHIN_S if self.is_late else _WITHIN_S, 2 * self.quiet_s)
+
+    def reset(self, start: Snapshot | None, *, restarts: bool = True) -> None:
+        self.app.settle()
+        self.stores.reset(start)
+        if restarts:
+            self.restart(self.rules.restart)
+
+    def restart(self, names: Sequence[str]) -> None:
+        if names:
+            with self.app.killed(*names):
+                pass
+
+    def begin(self, action: Action) -> Future[Reply]:
+        """Start an action in a thread of its own, so that one which hangs can be left behind."""
+        future = Future[Reply]()
+
+        def perform() -> None:
+            try:
+                future.set_result(action.perform(self.app))
+            except BaseException as error:
+                future.set_exception(error)
+
+        threading.Thread(target=perform, name="action", daemon=True).start()
+        return future
+
+    def end(self, future: Future[Reply], since: int, wait_s: float | None = None) -> Reply:
+        """Wait for an action's reply. since: how many messages had been read when it began"""
+        if not wait([future], wait_s or self.rules.timeout_s).done:
+            return Reply(Answer.NONE)
+        return with_status(future.result(), self.calls(since))
+
+    def perform(self, action: Action, wait_s: float | None = None) -> Reply:
+        self.traffic.read()
+        since = len(self.traffic.messages)
+        return self.end(self.begin(action), since, wait_s)
+
+    def calls(self, since: int = 0) -> list[str]:
+        """Return the last label of each exchange of the actions themselves."""
+        self.traffic.read()
+        own = [it for it in self.traffic.messages[since:] if it.source == CLIENT]
+        asked = {it.exchange for it in own if it.side == "request"}
+        return [*{it.exchange: it.label for it in own if it.exchange in asked}.values()]
+
+    def settle(self, patience: Callable[[State], float | None], within_s: float = 0.0) -> State:
+        """Return the state once the work has ended.
+
+        patience: returns how long a state that may be the last must stay. None: work is missing, and gets within_s
+        """
+        self.app.settle()
+        state, began_s = self.stores.read(), time.monotonic()
+        changed_s = began_s
+        while True:
+            stay_s, now_s = patience(state), time.monotonic()
+            until_s = (
+                max(began_s + within_s, changed_s + self.quiet_s) if stay_s is None else changed_s + stay_s
+            )
+            if now_s >= min(until_s, began_s + within_s + self.quiet_s + _RESTLESS_S):
+                return state
+            time.sleep(_POLL_S)
+            before, state = state, self.stores.read()
+            if _work(state) != _work(before):
+                if not within_s:  # no fault has delayed it
+                    self.is_late, self.gap_s = True, max(self.gap_s, time.monotonic() - changed_s)
+                changed_s = time.monotonic()
+
+    def run(self, actions: Sequence[Action], start: Snapshot | None, is_end: Callable[[State], bool]) -> Run:
+        """Run actions one after another without a fault. is_end: tells a state that earlier runs have ended in"""
+        self.reset(start)
+        self.traffic.begin()
+        replies, calls, took_s, state = [], list[str](), 0.0, State()
+        for place, action in enumerate(actions, 1):
+            began_s = time.monotonic()
+            replies.append(self.perform(action))
+            took_s, calls = max(took_s, time.monotonic() - began_s), calls or self.calls()
+            least_s = 0 if action.name in self._seen else _FIRST_QUIET_S
+            self._seen.add(action.name)
+
+            def patience(
+                now: State, is_last: bool = place == len(actions), least_s: float = least_s
+            ) -> float:
+                return _POLL_S if is_last and is_end(now) else max(least_s, self.quiet_s)
+
+            state = self.settle(patience)
+            self.is_late |= len(actions) == 1 and bool(self.late_work())
+        self.traffic.read()
+        return Run(tuple(replies), state, calls, [*self.traffic.messages], took_s)
+
+    def late_work(self) -> list[Message]:
+        """Return the replies to the requests that programs have made after the action's reply, and that may write."""
+        self.traffic.read()
+        messages = self.traffic.messages
+        last = max((at for at, it in enumerate(messages) if it.source == CLIENT), default=len(messages))
+        return [it for it in messages[last + 1 :] if it.side == "reply" and not (it.routine or it.harmless)]
+
+
+def _work(state: State) -> View:
+    """Return a state without the times that a heartbeat keeps renewing."""
+    return View({it: count for it, count in Masks().view(state).items() if it.kind != "touch"})

@@ -1,0 +1,176 @@
+"""Compares states as a person would: without what varies, and without what is no part of the work."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field, replace
+
+from crosswind.harness.explore.judgement.actions import Rules
+from crosswind.harness.explore.state import Difference, Fact, Masks, State, View, differences
+from crosswind.harness.explore.state.masks import TIME
+
+
+def _words(pattern: str) -> re.Pattern[str]:
+    """Return a pattern that finds these words within a name, in snake case or in camel case."""
+    return re.compile(rf"(?:(?<![A-Za-z])|(?<=[a-z])(?=[A-Z]))(?i:{pattern})(?![a-z])")
+
+
+_SESSIONS = _words(r"sess|sessions?")
+_OF_A_SESSION = _words(r"expir\w*|token|key|sid|data|secret|payload|user_?agent")
+_LIMITS = _words(r"rate_?limit\w*|rate|rl|limiter|throttl\w*|token_?bucket")
+_LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|audits?|history|attempts")
+_ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
+_LAST_USE = _words(r"last|updated|modified|accessed|seen|touched|heartbeat")
+_ONE_TIME = _words(r"tokens?|nonces?|otp|magic_?links?")
+_STUB = "stub"
+
+
+@dataclass(slots=True)
+class Match:
+    """How a state differs from an expected one.
+
+    excused: sentences on the differences that do not count. is_exact: whether the work has certainly ended
+    """
+
+    differences: list[Difference] = field(default_factory=list)
+    excused: list[str] = field(default_factory=list)
+    is_exact: bool = True
+
+
+class Comparison:
+    """What the runs of one case without faults have shown about its tables.
+
+    unjudged: sentences on what was left out of states. first_only: the tables that only a first run has written
+    """
+
+    def __init__(self, rules: Rules, sessions: Collection[str]) -> None:
+        self._rules, self.sessions = rules, {*sessions}
+        self.masks, self.unjudged, self.first_only = Masks(), dict[str, None](), set[str]()
+        self._usual: set[str] = set()
+        self._usual_calls: set[tuple[str, ...]] = set()
+        # Counters, logs and keys that expire are bookkeeping only beside other work.
+        self._has_other_work = False
+
+    def learn(self, states: Sequence[State], *, only_reads: bool = False) -> None:
+        """Take the states of equal runs."""
+        self.masks.learn(states)
+        facts = [it for state in states for it in self.masks.view(state)]
+        self._usual |= {it.table for it in facts}
+        self._usual_calls |= {_call(it) for it in facts if it.change.store == _STUB}
+        self._has_other_work |= only_reads or any(
+            not (it.change.expires or _LIMITS.search(it.table) or _LOGS.search(it.table))
+            and (it.kind != "update" or not all(_ATTEMPTS.search(path) for path, _ in it.values))
+            and not self._why_unjudged(it)
+            for it in facts
+        )
+
+    def view(self, state: State) -> View:
+        """Return the facts of a state that are judged."""
+        view = View()
+        for fact, count in self.masks.view(state).items():
+            if reason := self._why_unjudged(fact):
+                self.unjudged[f"`{fact.table}` is not judged {reason}"] = None
+                continue
+            values = tuple(it for it in fact.values if self._is_judged(fact, *it))
+            if values or fact.kind != "update":
+                view[replace(fact, values=values)] += count
+        return view
+
+    def _why_unjudged(self, fact: Fact) -> str:
+        table, row = fact.table, fact.change.new or fact.change.old or {}
+        if any(re.search(it, table) for it in self._rules.ignore):
+            return "since `ignore` names it"
+        if table in self.sessions or (_SESSIONS.search(table) and any(map(_OF_A_SESSION.search, row))):
+            self.sessions.add(table)
+            return "since it holds sessions"
+        if table in self.first_only:
+            return (
+                "since only the first run writes it; if a role keeps that in its memory, name it in `restart`"
+            )
+        if self._has_other_work and _LIMITS.search(table) and (fact.change.expires or "bucket" in table):
+            return "since it counts requests"
+        if fact.kind == "touch" or (fact.kind == "update" and all(_is_last_use(*it) for it in fact.values)):
+            return "where a row only gets the time of its last use"
+        return ""
+
+    def _is_judged(self, fact: Fact, path: str, leaf: str | None) -> bool:
+        name = f"{fact.table}.{path}"
+        if any(re.fullmatch(it, name) or re.fullmatch(it, path) for it in self._rules.ignore):
+            self.unjudged[f"`{name}` is not judged since `ignore` names it"] = None
+            return False
+        # A time that is set beside other values says no more than these do.
+        return not (fact.kind == "update" and _is_last_use(path, leaf))
+
+    def match(self, state: State, wanted: State, *, in_race: bool = False) -> Match:
+        """Compare a state with one of a run without faults."""
+        found, match = differences(self.view(state), self.view(wanted)), Match()
+        undoing = {it.table for it in found if it.got and self._is_unusual_call(it.got)}
+        for difference in found:
+            if reason := self._excuse(difference, undoing, in_race=in_race):
+                match.excused.append(f"Excused: {difference}, {reason}")
+                # A job that waits to be delivered again looks like a row of an error log.
+                match.is_exact &= bool(difference.wanted) or difference.table in self._usual
+            else:
+                match.differences.append(difference)
+                match.is_exact = False
+        return match
+
+    def _excuse(self, difference: Difference, undoing: Collection[str], *, in_race: bool) -> str:
+        got, wanted, table = difference.got, difference.wanted, difference.table
+        fact = got or wanted
+        assert fact
+        is_surplus = difference.kind in ("extra", "doubled") and fact.kind == "insert"
+        # An entry is absent if it was deleted or never made. One that has missed its update or deletion is stale.
+        if self._is_cached(fact) and (got.kind == "delete" if got else fact.kind == "insert"):
+            return "but an entry of a cache may be absent"
+        if is_surplus and table in undoing:
+            return "but a call that only faults cause may report the failure, or undo the work"
+        if is_surplus and table not in self._usual and fact.change.store != _STUB:
+            return "but no run without faults writes there, so it may be a log of errors"
+        return self._excuse_record(difference, fact, is_surplus, in_race) if self._has_other_work else ""
+
+    def _excuse_record(self, difference: Difference, fact: Fact, is_surplus: bool, in_race: bool) -> str:
+        """Return why a difference only records how the work was done, if it does."""
+        table, wanted = difference.table, difference.wanted
+        if is_surplus and (_LOGS.search(table) or (in_race and _is_transition(fact))):
+            return "but a log may have a row for each attempt"
+        paths = difference.paths or [path for path, _ in fact.values if fact.kind == "update" and not wanted]
+        if paths and all(map(_ATTEMPTS.search, paths)):
+            return "but that only records the attempts"
+        return ""
+
+    def _is_cached(self, fact: Fact) -> bool:
+        is_named = any(re.search(it, fact.table) for it in self._rules.cache)
+        return is_named or (fact.change.expires and self._has_other_work)
+
+    def _is_unusual_call(self, fact: Fact) -> bool:
+        return fact.change.store == _STUB and _call(fact) not in self._usual_calls
+
+
+def is_used_token(facts: Iterable[Fact]) -> bool:
+    """Tell whether these changes only use up a token that works once, such as that of a login link."""
+
+    def uses_up(fact: Fact) -> bool:
+        if fact.kind == "delete":
+            return bool(_ONE_TIME.search(fact.table))
+        is_cleared = all(_ONE_TIME.search(path) and not leaf for path, leaf in fact.values)
+        return fact.kind == "update" and is_cleared
+
+    found = [*map(uses_up, facts)]
+    return bool(found) and all(found)
+
+
+def _is_last_use(path: str, leaf: str | None) -> bool:
+    return bool(_LAST_USE.search(path) and leaf and (leaf == "<time>" or TIME.fullmatch(leaf)))
+
+
+def _is_transition(fact: Fact) -> bool:
+    """Tell whether a row records a change, by a pair of columns such as old_status and new_status."""
+    paths = {path for path, _ in fact.values}
+    return any(f"new{it.removeprefix('old')}" in paths for it in paths if it.startswith("old"))
+
+
+def _call(fact: Fact) -> tuple[str, ...]:
+    """Return the stub, the method and the path of a call, without ids."""
+    return fact.table, re.sub(r"(?<=/)[^/?]*\d[^/?]*|\?.*", "", fact.change.key)

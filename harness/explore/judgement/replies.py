@@ -1,0 +1,65 @@
+"""Tells what a reply has told the user."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+
+from crosswind.harness.explore.judgement.actions import Answer, Reply
+
+_HTTP = re.compile(r"(GET|HEAD|OPTIONS|POST|PUT|PATCH|DELETE) /.*?(?: -> (\d{3}))?")
+_READS = ("GET", "HEAD", "OPTIONS")
+# With these statuses a server or a gateway says that it has stopped waiting, and not that it has refused.
+_TIMEOUTS = ("408", "499")
+_FAILURE = re.compile(
+    r"errors?|err|fail\w*|false|no|not|cannot|unable|wrong|sorry|busy|again|unavailable|exception|invalid|denied"
+    r"|declined|rejected|conflict|timeout|pending|retry\w*|later"
+)
+# A name in JSON whose value says that there is nothing of that kind, as in "error": null.
+_EMPTY_MEMBER = re.compile(r'"\w+"\s*:\s*(null|\[\]|\{\}|"")')
+
+
+def http_calls(labels: Sequence[str]) -> list[tuple[str, str]]:
+    """Return the method and the status of those exchanges that are HTTP. The status of an unanswered one is ""."""
+    return [(found[1], found[2] or "") for it in labels if (found := _HTTP.fullmatch(it))]
+
+
+def only_reads(labels: Sequence[str]) -> bool:
+    calls = http_calls(labels)
+    return bool(calls) and all(method in _READS for method, _ in calls)
+
+
+def with_status(reply: Reply, labels: Sequence[str]) -> Reply:
+    """Return a reply with the status of the action's exchanges, since `curl` exits with 0 after any status."""
+    statuses = [status for _, status in http_calls(labels)]
+    if not statuses or reply.answer is Answer.NONE or reply.status[:1].isdigit():
+        return reply
+    failed = next((it for it in statuses if not it or it >= "500" or it in _TIMEOUTS), None)
+    if failed is not None:
+        return replace(reply, answer=Answer.ERROR, status=failed or "with a broken connection")
+    if statuses[-1] >= "400":
+        return replace(reply, answer=Answer.REFUSAL, status=statuses[-1])
+    if reply.answer is Answer.SUCCESS:
+        return replace(reply, status=statuses[-1])
+    return replace(reply, status=f"{statuses[-1]} ({reply.status})" if reply.status else statuses[-1])
+
+
+def admits_failure(reply: Reply, usual: Reply) -> bool:
+    """Tell whether a reply is no success, or has a word of failure that the usual one lacks, as {"ok": false} has."""
+    if reply.answer is not Answer.SUCCESS:
+        return True
+    now, before = ({*re.findall(r"[a-z]+", _EMPTY_MEMBER.sub("", it.text).lower())} for it in (reply, usual))
+    return any(map(_FAILURE.fullmatch, now - before))
+
+
+def answered(reply: Reply) -> str:
+    """Return the verb and the status of a reply, such as "answered 200"."""
+    if reply.answer is Answer.NONE:
+        return "got no answer"
+    if reply.status[:1].isdigit():
+        return f"answered {reply.status}"
+    verb = {Answer.SUCCESS: "succeeded", Answer.REFUSAL: "was refused"}.get(reply.answer, "failed")
+    if reply.status.startswith("with "):
+        return f"{verb} {reply.status}"
+    return f"{verb} ({reply.status})" if reply.status else verb

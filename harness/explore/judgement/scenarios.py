@@ -1,0 +1,63 @@
+"""Makes cases of Python scenarios."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import json
+from collections.abc import Callable, Sequence
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.evidence import FAILURES
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
+from crosswind.harness.explore.points import fault_names
+from crosswind.harness.explore.scenario import expect_function
+from crosswind.harness.scripted import App
+from crosswind.reports.exploration.order import RACE
+
+# Each run starts from the same state, so all get the same key. It has the form of those of `new_key`.
+KEY = "k0000aaaaaaaa"
+Function = Callable[..., object]
+
+
+def cases_of(scenario: Function | Sequence[Function], faults: str | Sequence[str] | None) -> list[Case]:
+    """Return the cases of one scenario, or the race of two. Raises PlanError."""
+    if isinstance(scenario, Sequence):
+        if len(scenario) != 2 or faults not in (None, RACE):
+            raise PlanError(
+                f'a tuple of scenarios is one race: expected two functions, and no fault but "{RACE}"'
+            )
+        first, second = map(_action, scenario)
+        if scenario[0] is scenario[1]:
+            return [Case((first, first))]
+        return [
+            Case((first, Action(second.name + "2", second.perform) if first.name == second.name else second))
+        ]
+    action = _action(scenario)
+    has_race = faults is None or RACE in fault_names(faults)
+    return [Case((action,)), *([Case((action, action))] if has_race else [])]
+
+
+def _action(scenario: Function) -> Action:
+    expect_function("scenario", scenario, "two", "app", "key")
+
+    def perform(app: App) -> Reply:
+        try:
+            returned = scenario(app, KEY)
+            returned = asyncio.run(returned) if inspect.iscoroutine(returned) else returned
+        except PlanError:
+            raise
+        except FAILURES as error:
+            return Reply(Answer.ERROR, type(error).__name__, str(error))
+        if returned is False:
+            return Reply(Answer.REFUSAL)
+        return Reply(Answer.SUCCESS, text=returned if isinstance(returned, str) else _text(returned))
+
+    return Action(getattr(scenario, "__name__", "scenario"), perform)
+
+
+def _text(value: object) -> str:
+    try:
+        return json.dumps(value, default=str)
+    except (TypeError, ValueError):
+        return repr(value)

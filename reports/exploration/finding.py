@@ -1,0 +1,60 @@
+"""What a judgement by the stores has found."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+
+class Rule(StrEnum):
+    ACKNOWLEDGED = "acknowledged"
+    REFUSED = "refused"
+    ATOMIC = "atomic"
+    SERIAL = "serial"
+    ALIVE = "alive"
+
+
+@dataclass(frozen=True, slots=True)
+class Row:
+    """A row that differs, beside the one that was expected. Secrets are hidden in both."""
+
+    said: str
+    found: str
+    expected: str
+
+
+@dataclass(slots=True)
+class Finding:
+    """A broken rule.
+
+    subject: the name of the case, or for `alive` the link. tables: those that differ
+    kind:    tells defects of the same rule and tables apart, such as "missing" and "doubled"
+    trials:  the names of the trials that show it. command: the shell line that repeats the first of them
+    """
+
+    rule: Rule
+    subject: str
+    sentence: str
+    tables: list[str] = field(default_factory=list)
+    kind: str = ""
+    rows: list[Row] = field(default_factory=list)
+    hint: str = ""
+    trials: list[str] = field(default_factory=list)
+    command: str = ""
+    is_known: bool = False
+
+    @property
+    def names(self) -> list[str]:
+        """Return a name for each table. Each marks it as known, since the trials decide which is the first."""
+        return [
+            ":".join(filter(None, (self.rule, self.subject, table, self.kind)))
+            for table in self.tables or [""]
+        ]
+
+    @property
+    def name(self) -> str:
+        return self.names[0]
+
+    def is_like(self, other: Finding) -> bool:
+        """Tell whether two are one defect. A fault at each of its steps leaves other tables, but these sets overlap."""
+        return bool({*self.names} & {*other.names})

@@ -1,0 +1,217 @@
+"""The result of exploring actions without assertions, and its words."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection
+from dataclasses import dataclass, field, replace
+
+from crosswind.checkers.verdict import Validity
+from crosswind.checkers.words import count
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration import race_text, text
+from crosswind.reports.exploration.finding import Finding
+from crosswind.reports.exploration.result import (
+    ASSUMPTIONS,
+    BLIND_SPOTS,
+    FAULTS,
+    ORDERS,
+    PAIRS,
+    Exploration,
+    Outcome,
+    Trial,
+)
+from crosswind.reports.words import shorten, visible
+
+_MOST_ROWS, _MOST_STEPS = 6, 24
+
+
+@dataclass(slots=True)
+class CaseResult:
+    """One action under faults, or one race.
+
+    changes: the tables that it changes without faults. problem: why it is unknown or vacuous
+    """
+
+    name: str
+    actions: list[str]
+    changes: list[str] = field(default_factory=list)
+    trials: int = 0
+    validity: Validity = Validity.UNKNOWN
+    problem: str = ""
+
+
+@dataclass(repr=False)
+class Judgement(Exploration):
+    """All trials of some cases, judged by the stores.
+
+    notes: the differences that were excused, and what else is worth knowing. masks: the values that vary
+    is_recorded: whether a recording chose the cases, so that one which changes nothing is no mistake of the user's
+    """
+
+    cases: list[CaseResult] = field(default_factory=list)
+    findings: list[Finding] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    masks: list[str] = field(default_factory=list)
+    is_recorded: bool = False
+
+    def __repr__(self) -> str:
+        return "\n".join([headline(self), *(f"{it.name}: {it.sentence}" for it in self.new_findings)])
+
+    def add(self, trial: Trial, command: str, known: Collection[str]) -> Finding | None:
+        """Add a trial. Return its finding, if no earlier trial had that defect."""
+        self.trials.append(trial)
+        self.note(*trial.excused)
+        if trial.outcome is not Outcome.FAIL or not (found := trial.finding):
+            return None
+        alike = [it for it in self.findings if it.is_like(found)]
+        first = alike[0] if alike else replace(found, trials=[], command=command)
+        for other in alike[1:]:
+            self.findings.remove(other)
+            first.trials += other.trials
+        first.tables = [*dict.fromkeys(table for it in (*alike, found) for table in it.tables)]
+        first.trials.append(f"{trial.case}: {trial.name}")
+        first.is_known = any(it in known for it in first.names)
+        if alike:
+            return None
+        self.findings.append(first)
+        return first
+
+    def note(self, *sentences: str) -> None:
+        self.notes += [it for it in dict.fromkeys(sentences) if it not in self.notes]
+
+    def first_trial(self, finding: Finding) -> Trial:
+        return next(it for it in self.trials if f"{it.case}: {it.name}" == finding.trials[0])
+
+    @property
+    def new_findings(self) -> list[Finding]:
+        return [it for it in self.findings if not it.is_known]
+
+    @property
+    def failures(self) -> list[Trial]:
+        """Return the trials of the findings that are not known."""
+        names = {name for it in self.new_findings for name in it.trials}
+        return [it for it in self.having(Outcome.FAIL) if f"{it.case}: {it.name}" in names]
+
+    @property
+    def idle_cases(self) -> list[CaseResult]:
+        """Return the vacuous cases, but for those whose actions were judged in another one, as a read is in a race."""
+        judged = {name for it in self.cases if it.validity is not Validity.VACUOUS for name in it.actions}
+        return [it for it in self.cases if it.validity is Validity.VACUOUS and not {*it.actions} <= judged]
+
+    @property
+    def validity(self) -> Validity:
+        if self.new_findings:
+            return Validity.NO
+        is_blocked = any(it.is_gap and it.effect is Effect.UNKNOWN for it in self.account)
+        if (
+            not self.finished
+            or self.having(Outcome.FLAKY)
+            or (is_blocked and not self.allow_gaps)
+            or any(it.problem and it.validity is Validity.UNKNOWN for it in self.cases)
+        ):
+            return Validity.UNKNOWN
+        was_judged = any(it.trials and it.validity is not Validity.VACUOUS for it in self.cases)
+        if not was_judged or (self.idle_cases and not self.is_recorded):
+            return Validity.VACUOUS
+        return Validity.YES
+
+    @property
+    def exit_code(self) -> int:
+        return (Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS).index(self.validity)
+
+
+def headline(result: Judgement) -> str:
+    """Return the verdict in one sentence."""
+    new, known = len(result.new_findings), len(result.findings) - len(result.new_findings)
+    trials = count(len(result.trials), "trial") + (f", besides {known} known" if known else "")
+    if new:
+        return f"{count(new, 'new finding' if known else 'finding')} in {trials}"
+    if result.validity is Validity.YES:
+        return f"no {'new ' if known else ''}finding in {trials}" + (
+            "" if result.complete else ", but the exploration is incomplete"
+        )
+    if result.validity is Validity.VACUOUS:
+        idle = [it.problem for it in result.idle_cases]
+        return f"vacuous: {idle[0] if idle else 'nothing was judged'}"
+    reasons = [it.problem for it in result.cases if it.problem and it.validity is Validity.UNKNOWN]
+    if flaky := result.having(Outcome.FLAKY):
+        reasons.append(f"{len(flaky)} of {trials} failed, but the failure was not confirmed")
+    if not result.finished:
+        reasons.append("the exploration was interrupted")
+    return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps'}"
+
+
+def case_line(case: CaseResult) -> str:
+    """Return what a case changes, and how it has ended."""
+    if case.problem:
+        return f"{case.name}: {case.validity.value}: {case.problem}"
+    return f"{case.name}: {count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
+
+
+def finding_lines(result: Judgement, finding: Finding) -> list[str]:
+    """Return a finding with its rows, the exchanges that led to it, and the line that repeats it."""
+    lines = []
+    for row in finding.rows[:_MOST_ROWS]:
+        lines += [
+            row.said,
+            f"  found     {shorten(row.found, 300)}",
+            f"  expected  {shorten(row.expected, 300)}",
+        ]
+    if finding.rows[_MOST_ROWS:]:
+        lines.append(f"and {len(finding.rows) - _MOST_ROWS} more")
+    trial = result.first_trial(finding)
+    lines += ["", *(race_text.step_lines(trial) if trial.steps else _exchanges(trial)), ""]
+    lines += [finding.hint] if finding.hint else []
+    if others := len(finding.trials) - 1:
+        lines.append(f"Also in {count(others, 'other trial')}.")
+    lines += [f"Name:   {finding.name}", f"Repeat: {finding.command}"]
+    return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
+
+
+def _exchanges(trial: Trial) -> list[str]:
+    """Return a line for each exchange around the fault."""
+    faults = {it.exchange: it.fault for it in trial.messages if it.fault}
+    last = {it.exchange: it for it in trial.messages}
+    shown = [it for it in last.values() if it.exchange in faults or not (it.routine or it.is_repeat)]
+    struck = next((at for at, it in enumerate(shown) if it.exchange in faults), 0)
+    start = max(0, struck - _MOST_STEPS // 2)
+    width = max((len(it.source + it.target) + 4 for it in shown), default=0)
+    lines = [
+        f"    {f'{it.source} -> {it.target}':{width}}  {it.label}"
+        + (f"   <- {faults[it.exchange]}" if it.exchange in faults else "")
+        for it in shown[start : start + _MOST_STEPS]
+    ]
+    return [*(["    ..."] if start else []), *lines, *(["    ..."] if shown[start + _MOST_STEPS :] else [])]
+
+
+def merged(result: Judgement) -> list[str]:
+    """Return a sentence for each reason why cases needed no trial."""
+    sizes: dict[tuple[str, str], int] = {}
+    for it in result.account:
+        if it.effect is Effect.NONE and it.tried < it.size and it.unit not in (ASSUMPTIONS, BLIND_SPOTS):
+            sizes[it.unit, it.reason] = sizes.get((it.unit, it.reason), 0) + it.size - it.tried
+    own = {key: size for key, size in sizes.items() if key[0] not in (FAULTS, PAIRS, ORDERS)}
+    lines = [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in own.items()]
+    if rest := sum(sizes.values()) - sum(own.values()):
+        lines.append(f"{count(rest, 'more trial')} would repeat others, or do not apply; the report says why")
+    return lines
+
+
+def summary(result: Judgement) -> str:
+    """Return the findings, what was excused or not covered, and the verdict."""
+    lines = [it for finding in result.new_findings for it in ("", *finding_lines(result, finding))]
+    sections = {
+        "Known": [f"{it.name}: {it.sentence}" for it in result.findings if it.is_known],
+        "Not confirmed": [f"{it.case}: {text.line(it)}" for it in result.having(Outcome.FLAKY)],
+        "Not judged": [case_line(it) for it in result.cases if it.problem],
+        "Notes": [*result.warnings, *result.notes, *merged(result)],
+        "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
+        "Not covered": result.gaps,
+    }
+    for title, entries in sections.items():
+        lines += ["", f"{title}:", *(f"    {it}" for it in entries)] if entries else []
+    if result.validity is Validity.UNKNOWN and (links := result.blocking_links):
+        lines.append(f"To accept the gaps of single links, set allow_gaps = {json.dumps(links)}.")
+    lines += ["", headline(result), *([f"Report: {result.report}"] if result.report else [])]
+    return "\n".join(map(visible, lines))

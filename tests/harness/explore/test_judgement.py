@@ -1,0 +1,129 @@
+"""The five rules on a running service, each beside the harmless habit that is nearest to it."""
+
+import json
+import shutil
+from http.client import HTTPConnection
+
+import pytest
+import redis
+
+import crosswind
+from crosswind import Rules, Validity
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
+from crosswind.harness.explore.judgement.api import explore_cases
+
+pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
+ENV = {"DB": "{db}", "BANK": "{bank}", "HOST": "{listen.host}", "PORT": "{listen.port}"}
+ROLES = {
+    "db": crosswind.Redis(),
+    "bank": crosswind.Stub(),
+    "api": crosswind.Program("{python} {here}/judged.py", port=8000, env=ENV),
+}
+
+
+@pytest.fixture(autouse=True)
+def _in_a_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def posting(name):
+    """Return an action that ignores the status, as `curl` does. A name such as "a,b" makes two requests."""
+
+    def perform(app):
+        api = app.address("api")
+        for path in name.split(","):
+            http = HTTPConnection(api.host, api.port, timeout=20)
+            try:
+                http.request("POST", f"/{path}")
+                text = http.getresponse().read().decode()
+            except OSError:
+                return Reply(Answer.ERROR, "exit 52")
+            finally:
+                http.close()
+        return Reply(Answer.SUCCESS, "", text)
+
+    return Action(name, perform)
+
+
+def judged(names, faults, rules=None, **options):
+    cases = [Case((posting(it),)) for it in names.split()]
+    return explore_cases(
+        ROLES, cases, rules or Rules(), faults, title="t", command=lambda it: it.name, **options
+    )
+
+
+def names_of(result):
+    return sorted(it.name for it in result.findings)
+
+
+def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
+    broken = "swallows refuses halves charges locks_for_ever"
+    harmless = "sound admits heals charges_by_key undoes locks first,heals"
+    result = judged(f"{broken} {harmless}", "lose-request,lose-reply")
+    assert [it.rpartition(":db:")[0] or it for it in names_of(result)] == [
+        "acknowledged:swallows",
+        "atomic:charges:bank:calls",
+        "atomic:halves",
+        "atomic:locks_for_ever",
+        "refused:refuses",
+    ]
+    verdicts = {it.name: it.validity for it in result.cases}
+    assert verdicts == dict.fromkeys(broken.split(), Validity.NO) | dict.fromkeys(
+        harmless.split(), Validity.YES
+    )
+    said, page = capsys.readouterr().out, result.report.read_text()
+    assert (
+        "refused: refuses answered 409, but its work in `db:name` is done, after lose-reply api -> db" in said
+    )
+    assert "CROSSWIND_TRIAL='lose-request api -> db: SET' swallows" in said and "<- lose-request" in said
+    assert "a retry completes the work" in said and "until that expires" in said
+    assert all(it.name in page for it in result.findings) and result.exit_code == 1
+    stored = json.loads(result.report.with_name("exploration.json").read_text())
+    assert sorted(it["name"] for it in stored["findings"]) == names_of(result)
+
+
+def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
+    name = "acknowledged:later:db:mails:doubled"
+    result = judged("later", "lose-request,lose-reply", Rules(known=[name], within_s=1))
+    assert names_of(result) == [name] and result.exit_code == 0 and not result.failures
+
+
+def test_a_leak_is_found_although_one_fault_does_not_show_it():
+    [finding] = judged("leaks", "lose-request,lose-reply,close", fail_fast=True).findings
+    assert finding.name == "alive:api->db" and "3 times" in finding.hint
+
+
+def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
+    result = judged("sound blocks", "hang", Rules(timeout_s=3))
+    assert [it.validity for it in result.cases] == [Validity.YES, Validity.NO]
+    assert names_of(result) == ["alive:api->db:hangs"]
+    assert sum("silent connection" in it for it in result.notes) == 1
+
+
+def test_a_session_alone_is_vacuous_and_state_in_memory_is_unknown():
+    result = judged("nothing remembers", "lose-reply")
+    nothing, remembers = result.cases
+    assert nothing.validity is Validity.VACUOUS and "holds sessions" in nothing.problem
+    assert 'restart = ["api"]' in remembers.problem and result.exit_code == 2
+    assert judged("remembers", "lose-reply", Rules(restart=["api"])).exit_code == 0
+
+
+def test_jobs_find_the_same():
+    result = judged("swallows sound", "lose-request,lose-reply", jobs=2)
+    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES] and not result.warnings
+
+
+def visit(app, key):
+    with redis.Redis(app.address("db").host, app.address("db").port, protocol=2, driver_info=None) as db:
+        db.set(key, int(db.get(key) or 0) + 1)
+
+
+def test_a_python_scenario_needs_no_assertion(monkeypatch):
+    with pytest.raises(crosswind.ExplorationFailed, match="serial: two concurrent runs of visit") as found:
+        crosswind.explore({"db": crosswind.Redis()}, visit, "race", judge=True)
+    [finding] = found.value.result.findings
+    monkeypatch.setenv("CROSSWIND_TRIAL", found.value.result.first_trial(finding).name)
+    again = crosswind.Rules(known=[finding.name])
+    with pytest.warns(crosswind.IncompleteExploration):
+        result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
+    assert len(result.trials) == 1 and names_of(result) == [finding.name]

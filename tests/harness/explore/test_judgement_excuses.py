@@ -1,0 +1,198 @@
+"""Each kind of false alarm beside the true alarm that is nearest to it, on states that are written out."""
+
+from datetime import UTC, datetime
+from types import SimpleNamespace
+
+import pytest
+
+from crosswind import Validity
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules
+from crosswind.harness.explore.judgement.bench import Run
+from crosswind.harness.explore.judgement.comparison import Comparison, is_used_token
+from crosswind.harness.explore.judgement.faults import UnderFault
+from crosswind.harness.explore.judgement.learning import Expected, NotJudged
+from crosswind.harness.explore.judgement.replies import admits_failure, with_status
+from crosswind.harness.explore.judgement.serial import Race
+from crosswind.harness.explore.state import Change, Masks
+from crosswind.reports.exploration.finding import Finding, Rule
+from crosswind.reports.exploration.judgement import CaseResult, Judgement
+from crosswind.reports.exploration.page import write_report
+from crosswind.reports.exploration.result import Outcome, Point, Trial
+
+NOW = datetime.now(UTC).isoformat()
+
+
+def new(table, expires=False, store="postgres", key="", **row):
+    return Change(table, key, None, row or {"n": 1}, store, expires)
+
+
+def changed(table, column, old, now, expires=False):
+    return Change(table, "1", {"id": 1, column: old}, {"id": 1, column: now}, "postgres", expires)
+
+
+def deleted(table, expires=False):
+    return Change(table, "1", {"id": 1}, None, "postgres", expires)
+
+
+def call(what):
+    return new("bank:calls", store="stub", key=what, call=what)
+
+
+ORDER, CHARGE = new("orders"), call("POST /charges")
+
+
+def differs(usual, got, in_race=False, **rules):
+    comparison = Comparison(Rules(**rules), ())
+    comparison.learn([tuple(usual)] * 2)
+    match = comparison.match(tuple(got), tuple(usual), in_race=in_race)
+    assert match.differences or match.excused or comparison.unjudged, "an excuse must be listed"
+    return bool(match.differences)
+
+
+SESSION, TALK = new("django_session", expire_date=NOW), new("sessions", title="a talk")
+USED, PAID = changed("keys", "last_used_at", None, NOW), changed("bills", "paid_at", None, NOW)
+CACHED, HOLD = new("db:price", True, value=1), new("db:hold", True)
+STALE, LIMIT = deleted("db:price", True), new("db:rate_limit:#", True, value=1)
+AUDIT, LEDGER = new("audit_log"), new("ledger")
+TRIED = new("jobs", attempts=1, status="done")
+
+
+@pytest.mark.parametrize(
+    ("harmless", "harmful"),
+    [
+        pytest.param(([ORDER], [ORDER, new("errors")]), ([ORDER], [new("errors")]), id="a log of errors"),
+        pytest.param(([ORDER, SESSION], [ORDER]), ([ORDER, TALK], [ORDER]), id="a session"),
+        pytest.param(([ORDER, USED], [ORDER]), ([ORDER, PAID], [ORDER]), id="the last use"),
+        pytest.param(([ORDER, CACHED], [ORDER]), ([ORDER, CACHED], [ORDER, new("db:price", True, value=2)]), id="a cache"),
+        pytest.param(([ORDER], [ORDER, STALE]), ([ORDER, STALE], [ORDER]), id="an invalidation"),
+        pytest.param(([ORDER, HOLD], [ORDER]), ([HOLD], []), id="work that expires"),
+        pytest.param(([ORDER, LIMIT], [ORDER]), ([LIMIT], []), id="a rate limit"),
+        pytest.param(([ORDER, AUDIT], [ORDER, AUDIT, AUDIT]), ([ORDER, LEDGER], [ORDER, LEDGER, LEDGER]), id="an audit"),
+        pytest.param(([ORDER, AUDIT], [ORDER, AUDIT, AUDIT]), ([AUDIT], [AUDIT, AUDIT]), id="only a log"),
+        pytest.param(
+            ([TRIED], [new("jobs", attempts=2, status="done")]),
+            ([TRIED], [new("jobs", attempts=2, status="failed")]),
+            id="the attempts of a job",
+        ),
+        pytest.param(
+            ([CHARGE], [CHARGE, call("POST /refunds"), CHARGE]), ([CHARGE], [CHARGE, CHARGE]), id="a compensation"
+        ),
+    ],
+)  # fmt: skip
+def test_a_harmless_difference_is_excused_and_the_nearest_harmful_one_is_not(harmless, harmful):
+    assert not differs(*harmless)
+    assert differs(*harmful)
+
+
+def test_the_user_names_caches_and_what_to_ignore():
+    price, other = new("db:price", value=1), new("db:price", value=2)
+    assert differs([ORDER, price], [ORDER]) and not differs([ORDER, price], [ORDER], cache=["^db:"])
+    assert differs([ORDER, price], [ORDER, other], cache=["^db:"])
+    assert not differs([ORDER, price], [ORDER, other], ignore=["db:price.value"])
+    assert differs([ORDER, price], [ORDER], ignore=["db:price.value"])
+
+
+def test_a_doubled_change_of_status_is_excused_only_in_a_race():
+    flip = new("flips", old_status="up", new_status="paused")
+    assert not differs([ORDER, flip], [ORDER, flip, flip], in_race=True)
+    assert differs([ORDER, flip], [ORDER, flip, flip])
+
+
+def test_a_token_that_works_once_is_no_balance_of_tokens():
+    assert is_used_token(Masks().view((changed("profiles", "token", "abc", ""), deleted("login_tokens"))))
+    assert not is_used_token(Masks().view((changed("profiles", "tokens", 5, 4),)))
+    assert not is_used_token(Masks().view((deleted("login_tokens"), ORDER)))
+
+
+@pytest.mark.parametrize(
+    ("labels", "answer"),
+    [
+        (["POST /a -> 401", "POST /a -> 201"], Answer.SUCCESS),
+        (["POST /a -> 409"], Answer.REFUSAL),
+        (["POST /a -> 408"], Answer.ERROR),
+        (["POST /a -> 502", "GET /b -> 200"], Answer.ERROR),
+        (["POST /a"], Answer.ERROR),
+        (["SET -> ok"], Answer.SUCCESS),
+    ],
+)
+def test_the_status_decides_although_the_command_exits_with_0(labels, answer):
+    assert with_status(Reply(Answer.SUCCESS), labels).answer is answer
+
+
+def ok(text="", status="200", **more):
+    return Reply(Answer.SUCCESS, status, text, **more)
+
+
+def test_a_text_admits_a_failure_only_by_a_new_word_of_failure():
+    assert admits_failure(ok('{"error": "lost"}'), ok('{"error": null}'))
+    assert not admits_failure(ok('{"id": null, "balance": 80}'), ok('{"id": 1, "balance": 90}'))
+
+
+def bench_of(once, twice, replies, end):
+    """Return a bench on which one run, or two, end so; and on which a trial ends in the state `end`."""
+    return SimpleNamespace(
+        rules=Rules(),
+        run=lambda actions, *_: Run(replies[: len(actions)], tuple((once, twice)[len(actions) - 1])),
+        settle=lambda *_: tuple(end),
+        within_s=0,
+        is_late=False,
+    )
+
+
+def race(once, twice, serial, got, end, name="redeem"):
+    bench = bench_of(once, twice, serial, end)
+    return Race(bench, Expected(bench, Case((Action(name, print),) * 2), {}), got).judge()
+
+
+def test_two_deletes_may_both_succeed_but_two_uses_of_a_voucher_may_not():
+    gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
+    assert not race(gone, gone, serial, [ok(), ok()], gone, "POST /vouchers/*/remove")
+    assert race(gone, gone, serial, [ok(), ok()], gone).name == "serial:redeem+redeem:replies"
+
+
+def test_a_request_may_lose_a_race_if_it_says_so_and_leaves_nothing():
+    once, twice, serial = [ORDER], [ORDER, ORDER], (ok(), ok())
+    for lost in (Reply(Answer.ERROR, "500"), Reply(Answer.REFUSAL, "409"), ok("busy")):
+        assert not race(once, twice, serial, [ok(), lost], once)
+    assert race(once, twice, serial, [ok(), ok()], once)
+    assert race(once, twice, serial, [ok(), Reply(Answer.REFUSAL, "409")], twice)
+
+
+def test_a_page_may_differ_in_a_race_but_data_may_not():
+    for is_prose in (True, False):
+        first, second = ok("number 1", is_prose=is_prose), ok("number 2", is_prose=is_prose)
+        found = race([ORDER], [ORDER, ORDER], (first, second), [second, second], [ORDER, ORDER])
+        assert bool(found) != is_prose
+
+
+def test_a_refusal_after_the_work_is_excused_only_if_the_session_was_hit():
+    def judge(label):
+        bench = bench_of([ORDER, SESSION], [ORDER, ORDER, SESSION], (ok(), ok()), [ORDER])
+        expected = Expected(bench, Case((Action("order", print),)), {})
+        under_fault = UnderFault(bench, expected, Point("lose-request", "api", "db", label))
+        return under_fault.judge(Reply(Answer.REFUSAL, "400"), may_repeat=False)
+
+    assert not judge("UPDATE django_session")
+    assert judge("COMMIT of INSERT orders -> ok").rule is Rule.REFUSED
+
+
+def test_an_action_that_fails_without_faults_is_not_judged():
+    bench = bench_of([], [], (Reply(Answer.REFUSAL, "403", "log in"),) * 2, [])
+    with pytest.raises(NotJudged, match="order answered 403 without any fault: log in"):
+        Expected(bench, Case((Action("order", print),)), {})
+
+
+def failed(*tables, rule=Rule.ATOMIC, sentence="half"):
+    point = Point("crash", "api", "db", " ".join(tables))
+    return Trial(point, Outcome.FAIL, case="sign_up", finding=Finding(rule, "sign_up", sentence, [*tables]))
+
+
+def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(tmp_path):
+    result = Judgement("", "t", False, "", 1, False, finished=True)
+    result.cases.append(CaseResult("sign_up", ["sign_up"], trials=3, validity=Validity.NO))
+    for trial in (failed("checks"), failed("projects"), failed("checks", "projects")):
+        result.add(trial, "", ["atomic:sign_up:projects"])
+    assert [len(it.trials) for it in result.findings] == [3] and result.exit_code == 0
+    result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
+    assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"] and result.exit_code == 1
+    assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
