@@ -113,7 +113,7 @@ class Race:
         return notes
 
     def _both_delete(self) -> bool:
-        """Tell whether both have asked to delete something. A voucher that is deleted when it is used is no such case."""
+        """Tell whether both have asked to delete something. Using up a voucher is no such request."""
         return all(
             reply.answer is Answer.SUCCESS and _DELETES.search(" ".join([name, *run.calls[-1:]]))
             for name, reply, run in zip(self._names, self._replies, self._expected.alone, strict=True)

@@ -63,11 +63,17 @@ TRIED = new("jobs", attempts=1, status="done")
         pytest.param(([ORDER], [ORDER, new("errors")]), ([ORDER], [new("errors")]), id="a log of errors"),
         pytest.param(([ORDER, SESSION], [ORDER]), ([ORDER, TALK], [ORDER]), id="a session"),
         pytest.param(([ORDER, USED], [ORDER]), ([ORDER, PAID], [ORDER]), id="the last use"),
-        pytest.param(([ORDER, CACHED], [ORDER]), ([ORDER, CACHED], [ORDER, new("db:price", True, value=2)]), id="a cache"),
+        pytest.param(
+            ([ORDER, CACHED], [ORDER]),
+            ([ORDER, CACHED], [ORDER, new("db:price", True, value=2)]),
+            id="a cache",
+        ),
         pytest.param(([ORDER], [ORDER, STALE]), ([ORDER, STALE], [ORDER]), id="an invalidation"),
         pytest.param(([ORDER, HOLD], [ORDER]), ([HOLD], []), id="work that expires"),
         pytest.param(([ORDER, LIMIT], [ORDER]), ([LIMIT], []), id="a rate limit"),
-        pytest.param(([ORDER, AUDIT], [ORDER, AUDIT, AUDIT]), ([ORDER, LEDGER], [ORDER, LEDGER, LEDGER]), id="an audit"),
+        pytest.param(
+            ([ORDER, AUDIT], [ORDER, AUDIT, AUDIT]), ([ORDER, LEDGER], [ORDER, LEDGER, LEDGER]), id="an audit"
+        ),
         pytest.param(([ORDER, AUDIT], [ORDER, AUDIT, AUDIT]), ([AUDIT], [AUDIT, AUDIT]), id="only a log"),
         pytest.param(
             ([TRIED], [new("jobs", attempts=2, status="done")]),
@@ -75,10 +81,12 @@ TRIED = new("jobs", attempts=1, status="done")
             id="the attempts of a job",
         ),
         pytest.param(
-            ([CHARGE], [CHARGE, call("POST /refunds"), CHARGE]), ([CHARGE], [CHARGE, CHARGE]), id="a compensation"
+            ([CHARGE], [CHARGE, call("POST /refunds"), CHARGE]),
+            ([CHARGE], [CHARGE, CHARGE]),
+            id="a compensation",
         ),
     ],
-)  # fmt: skip
+)
 def test_a_harmless_difference_is_excused_and_the_nearest_harmful_one_is_not(harmless, harmful):
     assert not differs(*harmless)
     assert differs(*harmful)
