@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Mapping
+from functools import partial
 from random import Random
 
 from crosswind.clusters.errors import ClusterError
@@ -15,7 +16,7 @@ from crosswind.clusters.machine import namespaces
 from crosswind.clusters.machine.addresses import Address, listen
 from crosswind.clusters.machine.host import accept
 from crosswind.clusters.netns.ends import CLIENTS, End
-from crosswind.clusters.netns.hosts.redirects import redirect
+from crosswind.clusters.netns.hosts.redirects import redirect, stand_in
 from crosswind.clusters.proxies.links import Link
 from crosswind.clusters.proxies.listeners import Ports
 from crosswind.clusters.proxies.proxy import Connection, prepare
@@ -63,7 +64,7 @@ class Relays:
             listener = listen((host, relay))
             asyncio.get_running_loop().add_reader(listener, self._accept, listener, node, (host, port))
         if relays:
-            redirect(relays, {_stand_in(caller): caller for caller in self._callers})
+            redirect(relays, self._callers)
 
     def _accept(self, listener: socket.socket, node: str, server: Address) -> None:
         if (caller := accept(listener)) is None:
@@ -76,23 +77,20 @@ class Relays:
         prepare(caller)
         pair = self._callers.get(address, address), node
         link = Link(*pair, 0.0, Random(0), http2=False)
-        connection = _OnHost(
-            caller, server, link, link, self._connections.discard, source_host=_stand_in(address)
+        connection = Connection(
+            caller,
+            server,
+            link,
+            link,
+            self._connections.discard,
+            source_host=stand_in(address),
+            new_socket=partial(_socket_on, self._ends[node].namespace),
         )
-        connection.namespace = self._ends[node].namespace
         if self._taps and address in self._callers:
             connection.tap = self._taps.tap(pair, connection.reset, connection)
         self._connections.add(connection)
 
 
-class _OnHost(Connection):
-    namespace: str
-
-    async def _connect(self) -> None:
-        namespaces.join(self.namespace)  # the socket is made before any other task runs
-        await super()._connect()
-
-
-def _stand_in(caller: str) -> str:
-    """Return the loopback address from which a relay dials for a caller."""
-    return f"127.{caller.partition('.')[2]}"
+def _socket_on(namespace: str) -> socket.socket:
+    namespaces.join(namespace)
+    return socket.socket()

@@ -148,10 +148,10 @@ class Supervisor(Tapping, ProcessVerbs):
         from crosswind.clusters.proxies.lock_waits import LockWaits
         from crosswind.clusters.proxies.threads import Threads
 
-        threads = self._threads = Threads(pid)
+        threads = self._threads = Threads(*self._roots(pid))
 
         def activity(left_out: Collection[str]) -> object:
-            skipped = [root for root, name in self.processes.groups().items() if name in left_out]
+            skipped = [root for root, name in self._groups().items() if name in left_out]
             return None if self.network.is_carrying() else threads.activity(skipped)
 
         for node, (host, port) in servers.items():
@@ -183,7 +183,17 @@ class Supervisor(Tapping, ProcessVerbs):
     def _crash(self, name: str) -> None:
         if self._taps.gate:  # the requests of a node that starts again are no actor's
             asyncio.get_running_loop().call_soon(self._taps.lift_gate)
+        self._kill_now(name)
+
+    def _kill_now(self, name: str) -> None:
         self.processes.kill_now(name)
+
+    def _roots(self, test: int) -> list[int]:
+        """Return the processes whose trees must come to rest between two steps. The nodes descend from the test."""
+        return [test]
+
+    def _groups(self) -> dict[int, str]:
+        return self.processes.groups()
 
     def _members(self) -> dict[int, str]:
         return self.processes.members()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -26,6 +27,7 @@ async def run(
     arguments: Sequence[str],
     env: Mapping[str, str],
     within_s: float | None = None,
+    keep_fds: Sequence[int] = (),
 ) -> None:
     within_s = within_s or ANSWERS_WITHIN_S
     process = await asyncio.create_subprocess_exec(
@@ -34,6 +36,7 @@ async def run(
         stdin=asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.PIPE,
+        pass_fds=keep_fds,
     )
     try:
         async with asyncio.timeout(within_s):
@@ -49,6 +52,16 @@ async def run(
             await process.wait()
     if process.returncode != 0:
         raise ClusterError(f"`docker compose {' '.join(arguments)}` failed: {reason(errors)}")
+
+
+async def execute(
+    container: str, argv: Sequence[str], stdin: bytes, timeout_s: float
+) -> subprocess.CompletedProcess[bytes]:
+    """Run a command in a container. Raises subprocess.TimeoutExpired."""
+    words = ["docker", "exec", "-i", container, *argv]
+    return await asyncio.to_thread(
+        subprocess.run, words, input=stdin, capture_output=True, timeout=timeout_s, check=False
+    )
 
 
 def reason(errors: bytes) -> str:

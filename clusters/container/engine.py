@@ -11,9 +11,11 @@ import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path, PurePosixPath
+from threading import Thread
 from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 from crosswind.clusters.container.projects import PROJECT_LABEL, remove_project
@@ -22,7 +24,7 @@ from crosswind.clusters.machine import crashes
 from crosswind.clusters.machine.slots import OWNER_LABEL
 
 if TYPE_CHECKING:
-    from docker import DockerClient
+    from docker import APIClient, DockerClient
     from docker.models.containers import Container
 
 T = TypeVar("T")
@@ -124,6 +126,56 @@ class Engine:
             return text
 
         return await self._do(name, "run a command in", run)
+
+    async def execute(self, name: str, argv: Sequence[str]) -> tuple[int, bytes]:
+        """Run a command in a container as its own user; return its exit code and its output."""
+
+        def run(api: APIClient) -> tuple[int, bytes]:
+            made = api.exec_create(name, list(argv))["Id"]
+            output = api.exec_start(made)
+            return api.exec_inspect(made)["ExitCode"], output
+
+        return await self.call(f"run a command in {name}", run)
+
+    async def start_attached(self, name: str, stdout: Path, stderr: Path) -> tuple[int, asyncio.Future[int]]:
+        """Start a container, and append its output to these files as it comes, whatever its logging driver is.
+
+        Return its pid, or 0 if it has ended already, and the exit code that it will have.
+        """
+        code: Future[int] = Future()
+        code.set_running_or_notify_cancel()
+
+        def follow(api: APIClient, frames: Any) -> None:
+            try:
+                with _explained(f"follow {name}"), stdout.open("ab", 0) as out, stderr.open("ab", 0) as err:
+                    with contextlib.closing(frames._response):  # the SDK leaves its socket open
+                        for said, complained in frames:
+                            (out if said else err).write(said or complained or b"")
+                    code.set_result(api.wait(name, timeout=None)["StatusCode"])
+            except (ClusterError, OSError) as error:
+                code.set_exception(ClusterError(str(error)))
+
+        def start(api: APIClient) -> int:
+            frames = api.attach(name, stream=True, demux=True)
+            api.start(name)
+            Thread(target=follow, args=(api, frames), name="output", daemon=True).start()
+            return int(api.inspect_container(name)["State"]["Pid"])
+
+        return await self.call(f"start {name}", start), asyncio.wrap_future(code)
+
+    async def image_settings(self, image: str) -> dict[str, Any]:
+        """Return the `Config` of an image, with its healthcheck and the ports that it exposes."""
+        found = await self.call(f"inspect {image}", lambda api: self._client.images.get(image))
+        return found.attrs["Config"] or {}
+
+    async def call(self, doing: str, act: Callable[[APIClient], T]) -> T:
+        """Call a function of the SDK's low-level client. doing: completes "cannot …" in an error"""
+
+        def call() -> T:
+            with _explained(doing):
+                return act(self._client.api)
+
+        return await asyncio.to_thread(call)
 
     async def logs(self, name: str) -> tuple[bytes, bytes]:
         """Return (stdout, stderr) since the container was created."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import subprocess
 import sys
 import time
 import warnings
@@ -10,7 +12,9 @@ import warnings
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.projects import POLL_S
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine import slots
+from crosswind.clusters.machine import scratch, slots
+from crosswind.clusters.machine.pipe import GOODBYE
+from crosswind.clusters.machine.supervisor_client import python_env
 
 # A killed run's `docker compose create` may go on creating things for a while.
 QUIET_S = 5.0
@@ -54,6 +58,27 @@ def remove_after_kill(project: str) -> None:
             if engine.remove_project(project):
                 quiet_since_s = time.monotonic()
             time.sleep(POLL_S)
+
+
+def start_janitor(slot: slots.Slot) -> subprocess.Popen[bytes]:
+    """Start a process that removes the slot's project when its stdin ends, unless it has read GOODBYE."""
+    code = f"from {__name__} import _await_kill; _await_kill({slot.project!r}, {os.getpid()})"
+    return subprocess.Popen(
+        [sys.executable, "-c", code],
+        env=python_env(os.environ),
+        cwd="/",
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        pass_fds=[slot.lock_fd],
+        start_new_session=True,
+    )
+
+
+def _await_kill(project: str, harness: int) -> None:
+    if sys.stdin.buffer.readline() != GOODBYE:
+        remove_after_kill(project)
+        scratch.clear(scratch.UNMOUNTED_WITHIN_S, harness)
 
 
 def main() -> int:

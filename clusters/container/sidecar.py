@@ -1,7 +1,7 @@
 """A side container, which reaches into other containers from outside: their images need neither a shell nor root.
 
-It sees the processes of the engine's host, and runs the shaper in their network namespaces. The shaper's code comes
-over stdin, so the image needs only Python. Nothing here needs root on this machine.
+It sees the processes of the engine's host, and runs the shaper in their network namespaces. The code of the shaper, or
+of the supervisor, comes over stdin, so the image needs only Python. Nothing here needs root on this machine.
 """
 
 from __future__ import annotations
@@ -10,11 +10,14 @@ import asyncio
 import os
 from collections.abc import Callable, Sequence
 from functools import cache
+from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.container import compose_command
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.archive import RECEIVE, SHAPER_SOURCES, archive
+from crosswind.clusters.machine.pipe import LINE_BYTES
 from crosswind.clusters.netns.network import SHAPER, Network
 
 IMAGE_VARIABLE = "CROSSWIND_SIDE_IMAGE"
@@ -32,6 +35,24 @@ import os, runpy, sys
 if sys.version_info < (3, 9):
     sys.exit("the side container needs Python 3.9 or later: set {{variable}}")
 {RECEIVE}"""
+SUPERVISOR = "crosswind.clusters.side_supervisor"
+SUPERVISOR_SOURCES = {
+    **SHAPER_SOURCES,
+    "crosswind": ("_bugs.py", "_polling.py"),
+    "crosswind.clusters": ("[!_]*.py", "*/**/*.py"),
+    **dict.fromkeys(("h11", "hpack", "hyperframe", "pamqp"), ("*.py",)),
+}
+# As files, the code is compiled once for all supervisors of one side container.
+_CODE = "/crosswind"
+_UNPACK = f"""\
+import io, sys, zipfile
+if sys.version_info < (3, 11):
+    sys.exit("its Python is older than 3.11; set {IMAGE_VARIABLE} to an image with a later one")
+zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())).extractall("{_CODE}")
+"""
+_RUN = (
+    f"import runpy, sys; sys.path.insert(0, '{_CODE}'); runpy.run_module('{SUPERVISOR}', run_name='__main__')"
+)
 
 
 def image(engine: Engine) -> str:
@@ -53,6 +74,7 @@ def service(image: str) -> dict[str, Any]:
     return {
         "image": image,
         "entrypoint": ["sleep", "infinity"],
+        "user": "0",
         "pid": "host",
         "network_mode": "none",
         "cap_drop": ["ALL"],
@@ -85,6 +107,30 @@ async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[Cluste
     code = await asyncio.to_thread(_archive)
     boot = BOOT.format(size=len(code), module=SHAPER, variable=IMAGE_VARIABLE)
     return await Network.start(seed, ended=ended, command=[*python, "-ISc", boot], program=code)
+
+
+async def start_supervisor(
+    engine: Engine, container: str, log: Path, *, is_new: bool
+) -> asyncio.subprocess.Process:
+    """Start the supervisor. is_new: whether the side container has yet to start. Raises ClusterError."""
+    if is_new:
+        await engine.start(container)
+        code = await asyncio.to_thread(archive, SUPERVISOR_SOURCES)
+        done = await compose_command.execute(container, ["python3", "-ISc", _UNPACK], code, 120.0)
+        if done.returncode:
+            why = compose_command.reason(done.stderr or done.stdout)
+            raise ClusterError(f"the side container cannot run the proxies: {why}")
+    with log.open("ab") as errors:
+        return await asyncio.create_subprocess_exec(
+            *exec_command(container),
+            "-ISc",
+            _RUN,
+            stdin=asyncio.subprocess.PIPE,
+            stdout=asyncio.subprocess.PIPE,
+            stderr=errors,
+            limit=LINE_BYTES,
+            start_new_session=True,  # Ctrl-C is for the test, which then ends it in order
+        )
 
 
 @cache

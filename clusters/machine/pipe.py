@@ -74,6 +74,12 @@ class Pipe:
         finally:
             del self._waiting[number]
 
+    def notify(self, verb: str, **arguments: Any) -> None:
+        """Send a request whose answer is of no interest."""
+        assert self._process.stdin is not None
+        if not self._process.stdin.is_closing():
+            self._process.stdin.write(json.dumps({"id": 0, "verb": verb, **arguments}).encode() + b"\n")
+
     async def close(self, ended_within_s: float) -> None:
         """Ask the process to end, and kill it if it does not in time."""
         assert self._process.stdin is not None

@@ -81,6 +81,11 @@ def process_state(pid: int) -> str:
     return busiest(fields[0].decode().upper().replace("X", "Z") for fields in threads if fields)
 
 
+def command_line(pid: int) -> bytes:
+    """Return the arguments of a process, or b"" if it is ending or there is none."""
+    return _read(f"/proc/{pid}/cmdline")
+
+
 def busiest(states: Iterable[str]) -> str:
     """Return the state of a whole from those of its parts: active, else stopped, else ended."""
     return min(states, key=lambda state: (state in STILL, state in ENDED), default="")

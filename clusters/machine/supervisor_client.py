@@ -22,6 +22,7 @@ class Supervision:
 
     on_exit(facts): called with {"node", "time_ns", "code"} when a process ends although nothing asked it to
     on_end(error):  called when the supervisor itself has ended, also after `close`
+    on_news(news):  called with each of its other notifications
     """
 
     def __init__(
@@ -30,16 +31,18 @@ class Supervision:
         log: Path,
         on_exit: Callable[[dict[str, Any]], None],
         on_end: Callable[[ClusterError], None],
+        on_news: Callable[[dict[str, Any]], None] = lambda news: None,
     ) -> None:
         self.pid = process.pid
         self._pipe = Pipe(
             process,
             "the supervisor",
-            news=lambda message: on_exit(message["exit"]),
+            news=lambda message: on_exit(message["exit"]) if "exit" in message else on_news(message),
             last_words=lambda: last_lines(log),
             crash=lambda: _last_traceback(log),
             ended=on_end,
         )
+        self.notify = self._pipe.notify
 
     @classmethod
     async def start(

@@ -52,7 +52,50 @@ class Route:
             connection.reset()
 
 
-class Doors(Network):
+class Routes(Network):
+    """Links between every two ends, for connections whose caller is known only once they are accepted."""
+
+    _round_trip_timeout_s = 3.0
+
+    def __init__(
+        self, ends: Sequence[str], *, delay_s: float, stall_limit_s: float, seed: int, taps: Taps | None
+    ) -> None:
+        self._ends, self._taps, self._stall_limit_s = ends, taps, stall_limit_s
+        pairs = [(a, b) for a in ends for b in ends if a != b]
+        self._links = {
+            (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
+        }
+        self._routes = {pair: Route() for pair in pairs}
+        self._proxies = self._routes  # type: ignore[assignment]
+        self._unlinked = Route()
+
+    def carry(self, caller: socket.socket, source: str, node: str, server: Address, **how: Any) -> None:
+        """Connect a caller to a node's server, over their link if they have one. how: as Connection takes it"""
+        if is_linked := (source, node) in self._links:
+            there, back = self._links[source, node], self._links[node, source]
+        else:
+            there = back = Link(source, node, 0.0, Random(0), http2=False)
+        route = self._routes.get((source, node), self._unlinked)
+        connection = Connection(
+            caller,
+            server,
+            there,
+            back,
+            lambda ended: route.connections.pop(ended, None),
+            stall_limit_s=self._stall_limit_s,
+            **how,
+        )
+        route.connections[connection] = None
+        if self._taps and is_linked:
+            connection.tap = self._taps.tap((source, node), connection.reset, connection)
+
+    def still_harmed(self) -> list[str]:
+        losing = self._taps.losing if self._taps else {}
+        said = {"reset": "loses replies", "close": "closes connections"}
+        return [*super().still_harmed(), *(f"{a}->{b} still {said[fate]}" for a, b, fate in losing)]
+
+
+class Doors(Routes):
     """The links between nodes on one block of addresses. Raises OSError if an address is taken.
 
     real, public:  where each node listens, and where other nodes dial it
@@ -78,17 +121,12 @@ class Doors(Network):
         external: Mapping[str, str] | None = None,
         anonymous: Collection[Pair] = (),
     ) -> None:
-        self._taps, self._anonymous, external = taps, anonymous, dict(external or {})
+        self._anonymous, external = anonymous, dict(external or {})
         real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
         real, public = self.real, self.public = _book(real_hosts | external, ports), _book(self._hosts, ports)
         self._node_at = {host: node for hosts in (real_hosts, self._hosts) for node, host in hosts.items()}
-        self._ends = [CLIENT, *real] if taps else [*real]
-        pairs = [(a, b) for a in self._ends for b in self._ends if a != b]
-        self._links = {
-            (a, b): Link(a, b, delay_s, Random(f"{seed}/links/{a}->{b}"), http2=False) for a, b in pairs
-        }
-        self._routes = {pair: Route() for pair in pairs}
-        self._proxies = self._routes  # type: ignore[assignment]
+        ends = [CLIENT, *real] if taps else [*real]
+        super().__init__(ends, delay_s=delay_s, stall_limit_s=stall_limit_s, seed=seed, taps=taps)
 
         def of_nodes() -> dict[int, str]:
             return {pid: name for pid, name in members().items() if name in real}
@@ -100,8 +138,6 @@ class Doors(Network):
         )
         self._watching = asyncio.create_task(self._bypasses.watch(self._is_harmed)) if len(real) > 1 else None
         self._refusing: set[Address] = set()  # servers that have refused a peer's address
-        self._stall_limit_s = stall_limit_s
-        self._round_trip_timeout_s = 3.0
         self._loop = asyncio.get_running_loop()
         self._listeners: dict[socket.socket, None] = {}
         try:
@@ -133,11 +169,6 @@ class Doors(Network):
             }
         return {}
 
-    def still_harmed(self) -> list[str]:
-        losing = self._taps.losing if self._taps else {}
-        said = {"reset": "loses replies", "close": "closes connections"}
-        return [*super().still_harmed(), *(f"{a}->{b} still {said[fate]}" for a, b, fate in losing)]
-
     def _is_harmed(self) -> bool:
         return any(link.harms() for link in self._links.values())
 
@@ -161,25 +192,14 @@ class Doors(Network):
         host = None if (source, node) in self._anonymous else self._hosts.get(source or CLIENT)
         if source is None:
             source = self._most_harmed(node)
-        if (source, node) not in self._links:
-            there = back = Link(source, node, 0.0, Random(0), http2=False)
-            route = Route()
-        else:
-            there, back = self._links[source, node], self._links[node, source]
-            route = self._routes[source, node]
-        connection = Connection(
+        self.carry(
             caller,
+            source,
+            node,
             real,
-            there,
-            back,
-            lambda ended: route.connections.pop(ended, None),
-            stall_limit_s=self._stall_limit_s,
             source_host=None if real in self._refusing else host,
             on_refused=lambda: self._refusing.add(real),
         )
-        route.connections[connection] = None
-        if self._taps and source != node:
-            connection.tap = self._taps.tap((source, node), connection.reset, connection)
 
     def _callers(self, ends: Sequence[tuple[Address, Address]]) -> Iterator[str | None]:
         """Yield the node that opened each connection, or CLIENT; None if the caller has closed its socket already."""

@@ -1,15 +1,17 @@
 """Asks PostgreSQL, MySQL and Redis, on a connection of its own, whether a request waits for another caller.
 
-The drivers of these servers are optional, so this speaks the little that it needs: a login without a password.
+The drivers of these servers are optional, so this speaks the little that it needs.
 """
 
 from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Sequence
+import socket
+from collections.abc import Callable, Sequence
 
 from crosswind.clusters.machine.addresses import Address
+from crosswind.clusters.proxies import logins
 from crosswind.clusters.proxies.exchanges import Watcher
 from crosswind.clusters.proxies.exchanges.exchange import Exchange
 
@@ -17,8 +19,6 @@ PROTOCOLS = ("postgres", "mysql", "redis")
 _ANSWER_S = 10.0
 _BLOCKS = re.compile(r"B([LR]POP|RPOPLPUSH|LMOVE|[LZ]MPOP|ZPOP(MIN|MAX))")
 _DEADLOCKS = {"postgres": b"\0C40P01\0", "mysql": b"\xff\xbd\x04#40001"}
-# The capabilities LONG_PASSWORD, PROTOCOL_41, SECURE_CONNECTION and PLUGIN_AUTH; the largest packet; utf8.
-_MYSQL_LOGIN = (0x88201).to_bytes(4, "little") + (2**24).to_bytes(4, "little") + b"\x21" + bytes(23)
 
 
 class CannotAsk(Exception):
@@ -41,10 +41,17 @@ def is_deadlock(exchange: Exchange) -> bool:
 
 
 class LockWaits:
-    """The side connection to one server."""
+    """The side connection to one server. Without a user, it logs in as the application's, with no password."""
 
-    def __init__(self, address: Address) -> None:
-        self._address, self._is_refused = address, False
+    def __init__(
+        self,
+        address: Address,
+        user: str = "",
+        password: str = "",
+        new_socket: Callable[[], socket.socket] = socket.socket,
+    ) -> None:
+        self._address, self._is_refused, self._new_socket = address, False, new_socket
+        self._user, self._password = user.encode(), password.encode()
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._watcher = Watcher()
 
@@ -88,10 +95,7 @@ class LockWaits:
             # Not in the application's database, which a test may want to drop.
             words = _named(opening, "startup").request[8:].split(b"\0")
             user = dict(zip(words[::2], words[1::2], strict=False)).get(b"user", b"")
-            login = b"\0\3\0\0user\0%b\0database\0postgres\0\0" % user
-            asks_for_password = rb"(?s)^R.{4}\0{3}[^\0]"
-            reply = await self._ask((len(login) + 4).to_bytes(4) + login, until=asks_for_password)
-            self._expect(reply.endswith(b"Z\0\0\0\5I"))
+            self._expect(await logins.postgres(self._ask, self._user or user, self._password))
         query = b"SELECT 'pids' || (pg_blocking_pids(%d) || pg_safe_snapshot_blocking_pids(%d))::text\0" % (
             pid,
             pid,
@@ -105,23 +109,16 @@ class LockWaits:
         """Read InnoDB's status, since information_schema.innodb_trx is a cache that frequent reads keep stale."""
         thread = int.from_bytes(_named(opening, "greeting").reply[5:].partition(b"\0")[2][:4], "little")
         if await self._connect():
-            await self._ask(b"")
             user = _named(opening, "login").request[36:].partition(b"\0")[0]
-            login = _packet(1, _MYSQL_LOGIN + user + b"\0\0mysql_native_password\0")
-            reply = await self._ask(login, until=rb"(?s)^.{4}\xfe")
-            if reply[4:5] == b"\xfe":  # another method, whose answer for no password is empty too
-                reply = await self._ask(_packet(3, b""), until=rb"(?s).{5}")
-            self._expect(reply[4:5] == b"\0")
-        status = await self._ask(_packet(0, b"\3SHOW ENGINE INNODB STATUS"))
+            self._expect(await logins.mysql(self._ask, self._user or user, self._password))
+        status = await self._ask(logins.packet(0, b"\3SHOW ENGINE INNODB STATUS"))
         self._expect(status[4:5] != b"\xff")
         for transaction in status.partition(b"LIST OF TRANSACTIONS")[2].split(b"---TRANSACTION"):
             if b" thread id %d," % thread in transaction and b"TRX HAS BEEN WAITING" in transaction:
                 return True
         query = b"\3SELECT CONCAT('is ', state) FROM information_schema.processlist WHERE id = %d" % thread
-        return (
-            re.search(rb"is (User lock|Waiting for [\w ]+ lock)", await self._ask(_packet(0, query)))
-            is not None
-        )
+        state = await self._ask(logins.packet(0, query))
+        return re.search(rb"is (User lock|Waiting for [\w ]+ lock)", state) is not None
 
     def _expect(self, is_admitted: bool) -> None:
         if not is_admitted:
@@ -132,7 +129,14 @@ class LockWaits:
     async def _connect(self) -> bool:
         """Return whether the connection is new."""
         if is_new := self._streams is None:
-            self._streams = await asyncio.open_connection(*self._address)
+            end = self._new_socket()
+            try:
+                end.setblocking(False)
+                await asyncio.get_running_loop().sock_connect(end, self._address)
+            except BaseException:
+                end.close()
+                raise
+            self._streams = await asyncio.open_connection(sock=end)
         return is_new
 
     async def _ask(self, request: bytes, until: bytes = b"(?!)") -> bytes:
@@ -164,7 +168,3 @@ def _backend(opening: Sequence[Exchange]) -> int:
     while at < len(reply) and reply[at] != ord("K"):
         at += 1 + int.from_bytes(reply[at + 1 : at + 5])
     return int.from_bytes(reply[at + 5 : at + 9])
-
-
-def _packet(sequence: int, payload: bytes) -> bytes:
-    return len(payload).to_bytes(3, "little") + bytes([sequence]) + payload

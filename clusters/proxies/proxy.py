@@ -51,10 +51,13 @@ class Connection:
         source_host: str | None = None,
         on_refused: Callable[[], None] = lambda: None,
         counted: bool = True,
+        new_socket: Callable[[], socket.socket] = socket.socket,
     ) -> None:
         """stall_limit_s: a connection that nothing has passed for longer is reset.
         source_host: the address from which the destination sees it come. counted: as of Flow.
-        on_refused: called if the destination refuses that address."""
+        on_refused: called if the destination refuses that address.
+        new_socket: makes the socket that dials, for a destination in another network namespace."""
+        self._new_socket = new_socket
         self.counted = counted
         self._source_host = source_host
         self._stall_limit_s = stall_limit_s
@@ -163,7 +166,7 @@ class Connection:
         self._dial()
 
     async def _connect(self) -> None:
-        server = socket.socket(socket.AF_INET, socket.SOCK_STREAM)
+        server = self._new_socket()
         prepare(server)
         try:
             if self._source_host:

@@ -11,10 +11,10 @@ _GONE = (FileNotFoundError, ProcessLookupError, PermissionError)
 
 
 class Threads:
-    """The threads of a process and its descendants, without those of the caller."""
+    """The threads of some processes and their descendants, without those of the caller."""
 
-    def __init__(self, root: int) -> None:
-        self._root = root
+    def __init__(self, *roots: int) -> None:
+        self._roots = roots
         self._open: dict[str, int] = {}
 
     def activity(self, skipped: Collection[int]) -> dict[str, bytes] | None:
@@ -22,7 +22,7 @@ class Threads:
 
         Two equal results mean that all slept in between. The trees of `skipped` are left out.
         """
-        activity, queue, caller = {}, [self._root], os.getpid()
+        activity, queue, caller = {}, [it for it in self._roots if it not in skipped], os.getpid()
         for pid in queue:
             try:
                 threads = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208

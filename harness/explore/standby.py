@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 
+from crosswind.clusters.container import holders
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.scripted.app import App, cancel_early_start, start_early
 from crosswind.system.description import Description
@@ -27,10 +28,12 @@ class Standby:
     def __init__(self, new_app: Callable[[], App]) -> None:
         self._new_app = new_app
         self._next: App | None = None
+        self._kept = contextlib.ExitStack()
 
     @contextlib.contextmanager
     def cluster(self) -> Iterator[App]:
         """Run a fresh cluster for the time of the block."""
+        self._kept.enter_context(holders.keeping())  # only now, since jobs fork before their first cluster
         app, self._next = self._next or self._new_app(), None
         with app:
             with contextlib.suppress(ClusterError, OSError):  # the start that needs it reports that
@@ -39,8 +42,9 @@ class Standby:
 
     def close(self) -> None:
         app, self._next = self._next, None
-        if app:
-            cancel_early_start(app)
+        with self._kept:
+            if app:
+                cancel_early_start(app)
 
 
 def early_roles(given: object, system: object) -> list[str]:

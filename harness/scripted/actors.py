@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -10,6 +11,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
+from crosswind.clusters.proxies.threads import Threads
 from crosswind.harness.scripted.loop import Loop
 
 Function = Callable[[], object]
@@ -55,6 +57,19 @@ class Actors:
             )
         except OSError:
             return False
+
+    def computes(self, place: int) -> bool:
+        """Tell whether a function, or a program that it has started, runs now. Without /proc, return False."""
+        task = Path(f"/proc/self/task/{self._threads[place][0].native_id}")
+        try:
+            state, children = (
+                (task / "stat").read_bytes().rpartition(b") ")[2],
+                (task / "children").read_text(),
+            )
+        except OSError:
+            return False
+        with contextlib.closing(Threads(*map(int, children.split()))) as programs:
+            return state.startswith((b"R", b"D")) or programs.activity(()) is None
 
     def close(self) -> None:
         for _, calls in self._threads.values():

@@ -100,7 +100,8 @@ def traps_of(session: Session) -> Traps:
     if traps is None:
         raise PlanError(
             "single exchanges are seen only between local nodes of your own system, and on hosts only if it has"
-            " `roles`; for a server in a container, use crosswind.External"
+            ' `roles`; for a Compose file with `nodes`, pass network="proxies"; for a server that runs already, use'
+            " crosswind.External"
         )
     return traps
 

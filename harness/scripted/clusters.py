@@ -11,13 +11,15 @@ from typing import Any
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.link_names import parse_links
+from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE
 from crosswind.harness.adapters.system import backend_of, check_installed, misspelled, new_cluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.planning.network import for_script
+from crosswind.harness.planning.network import PROXIES, for_script
 from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.protocols import Cluster
 from crosswind.harness.trial import system_under_test
+from crosswind.reports.secrets import learn_settings
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.description import Description
 from crosswind.system.interface import WAYS
@@ -84,11 +86,17 @@ def maker(
         raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
     said = Description.of(system)
     warn(misspelled(said))
+    # With `nodes`, a script has the faults of a run, which act on packets and disks, unless it asks for the proxies.
+    is_stack = said.way == "compose" and (said.nodes is None or network == PROXIES)
     network = for_script(said, network)
-    backend = backend_of(said, network)
+    backend = StackCluster if is_stack else backend_of(said, network)
     backend.check(said)
     check_installed(said)
     host.check_limits()
+    if is_stack:
+        if disks:
+            raise PlanError("disks=True needs `nodes` in the class, and no network='proxies'")
+        return partial(_new_stack, said, seed)
     how: dict[str, Any] = {"scripted": True, "decrypt": decrypt}
     if disks:
         if not hasattr(backend, "check_disks"):
@@ -96,3 +104,9 @@ def maker(
         backend.check_disks()
         how["disks"] = True
     return partial(new_cluster, said, network, seed, nodes, **how)
+
+
+def _new_stack(system: Description, seed: int, directory: Path) -> StackCluster:
+    cluster = StackCluster(system, seed, (), data_dir=directory)
+    cluster.on_start = learn_settings
+    return cluster

@@ -15,6 +15,7 @@ from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.backends.running import RunningCluster
+from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.clusters.user.base import POLL_S, START_TIMEOUT_S, Described
 from crosswind.clusters.user.decryption import Decryption
 from crosswind.clusters.user.roles import Roles
@@ -126,8 +127,11 @@ class Session:
             raise self._failure.result()
         exits, self._exits_told = self.cluster.exits[self._exits_told :], len(self.cluster.exits)
         if exits:
+            remedy = "give its role restart=True"
+            if isinstance(self.cluster, StackCluster):
+                remedy = 'give its service `restart: always`, or in `services` the kind "once"'
             said = [
-                f"{facts['node']} ended by itself with code {facts['code']} (if it may, give its role restart=True)"
+                f"{facts['node']} ended by itself with code {facts['code']} (if it may, {remedy})"
                 + self._last_lines(facts["node"])
                 for facts in exits
             ]

@@ -13,6 +13,7 @@ from typing import Any
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.actors import Actors, Function
 from crosswind.harness.scripted.at_exchange import traps_of
@@ -34,6 +35,11 @@ class Together:
     @cached_property
     def actors(self) -> Actors:
         return Actors()
+
+    def _goes_on(self, place: int) -> bool:
+        """Tell whether an actor will go on by itself. A supervisor in a container cannot see that it computes."""
+        is_unwatched = isinstance(self.session.cluster, StackCluster)
+        return self.actors.is_in_sleep(place) or (is_unwatched and self.actors.computes(place))
 
     def close(self) -> None:
         if self.calls:
@@ -73,7 +79,7 @@ class Together:
                 stage = Stage(
                     order.advance,
                     start,
-                    self.actors.is_in_sleep,
+                    self._goes_on,
                     [functions.index(it) for it in functions],
                     order.roles,
                     order.workers,
@@ -95,10 +101,11 @@ class InOrder(Block):
 
     def __init__(self, together: Together, order: str) -> None:
         cluster = together.session.cluster
-        if not isinstance(cluster, SystemCluster) or cluster.name != SystemCluster.name:
-            raise PlanError(
-                'steps have an order only between local roles behind proxies; use network="proxies"'
-            )
+        if not isinstance(cluster, SystemCluster) or cluster.name not in (
+            SystemCluster.name,
+            StackCluster.name,
+        ):
+            raise PlanError('steps have an order only between roles behind proxies; use network="proxies"')
         try:
             self._order = deque(parse_order(order))
         except ValueError as error:
@@ -107,7 +114,7 @@ class InOrder(Block):
         self._named = {split_turn(it)[0] for it in self._order}
         nodes = [*map(cluster.node, cluster.nodes)]
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
-        self.roles, self.workers = cluster.roles, [it.name for it in nodes if not it.address]
+        self.roles, self.workers = cluster.roles, list[str]()
         self.trace = Trace()
         self._schedule: Schedule | None = None
         self._freed_at: int | None = None
@@ -116,6 +123,7 @@ class InOrder(Block):
     async def begin(self) -> None:
         if self._together.order:
             raise PlanError("another order is in force; end that block first")
+        self.workers = await self._session.cluster.find_workers()
         self._together.order = self
 
     async def end(self, *, failed: bool) -> str:

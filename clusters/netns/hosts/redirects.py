@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from pyroute2.netlink import NETLINK_NETFILTER, NLM_F_APPEND, NLM_F_CREATE
@@ -17,13 +17,19 @@ TABLE = "crosswind-relays"
 CHAINS = {"ports": (0, -100), "callers": (4, 100)}
 _SOURCE_ADDRESS, _DESTINATION_PORT = 12, 2  # offsets in their headers
 _CLOSED_PORT = 65_535
+EVERY_PORT = 0
 
 
-def redirect(ports: Mapping[int, int], callers: Mapping[str, str]) -> None:
+def stand_in(caller: str) -> str:
+    """Return the loopback address from which a relay dials for a caller."""
+    return f"127.{caller.partition('.')[2]}"
+
+
+def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
     """Add the rules to this thread's host. Raises OSError.
 
-    ports:   {a server's port: its relay's}. While no server listens, the kernel refuses connections as usual
-    callers: {an address that the relay dials from: the one that the server sees}
+    ports:   {a server's port, or EVERY_PORT: its relay's}. While no server listens, the kernel refuses connections
+    callers: the addresses that the server sees in place of their stand-ins
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (number, priority) in CHAINS.items():
@@ -32,24 +38,22 @@ def redirect(ports: Mapping[int, int], callers: Mapping[str, str]) -> None:
             nft.nft_chain_msg, nft.NFT_MSG_NEWCHAIN, 0, table=TABLE, name=chain, hook=hook, type="nat"
         )
     for port, relay in ports.items():
+        to_port = rules.field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)) if port else []
         changes += _rule(
             "ports",
-            *rules.field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)),
+            *to_port,
             genex("socket", {"key": 0, "dreg": 1}),  # matches only if there is one
             _value(relay.to_bytes(2)),
             genex("redir", {"reg_proto_min": 1}),
         )
         # A server that starts while the first packet is delayed would else take that connection past its relay.
         changes += _rule(
-            "ports",
-            *rules.field(rules.TRANSPORT_HEADER, _DESTINATION_PORT, port.to_bytes(2)),
-            _value(_CLOSED_PORT.to_bytes(2)),
-            genex("redir", {"reg_proto_min": 1}),
+            "ports", *to_port, _value(_CLOSED_PORT.to_bytes(2)), genex("redir", {"reg_proto_min": 1})
         )
-    for stand_in, caller in callers.items():
+    for caller in callers:
         changes += _rule(
             "callers",
-            *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in)),
+            *rules.field(rules.NETWORK_HEADER, _SOURCE_ADDRESS, socket.inet_aton(stand_in(caller))),
             _value(socket.inet_aton(caller)),
             genex("nat", {"type": 0, "family": socket.AF_INET, "reg_addr_min": 1}),
         )

@@ -211,21 +211,15 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         """Copy them out of the container, which need not run."""
         up, said = self._running("logs"), self._log_settings[name]
         mirror = self._data_dir / f"{name}.mirror"
-        await asyncio.to_thread(shutil.rmtree, mirror, ignore_errors=True)
-        mirror.mkdir(parents=True)
-        for path in dict.fromkeys(map(fixed_part, said.files)):
-            await up.engine.copy(up.names[name], path, mirror, lambda file: bool(log_of(file, said.files)))
+        files = await copy_logs(up.engine, up.names[name], said.files, mirror)
         for log, text in zip(OUTPUT, await up.engine.logs(up.names[name]), strict=True):
             (mirror / log).write_bytes(text)
-        return {log: Source(str(mirror / log)) for log in OUTPUT} | find(mirror, said.files)
+        return {log: Source(str(mirror / log)) for log in OUTPUT} | files
 
     async def run_on(
         self, name: str, argv: Sequence[str], stdin: bytes = b"", timeout_s: float = 60.0
     ) -> subprocess.CompletedProcess[bytes]:
-        command = ["docker", "exec", "-i", self._running("run_on").names[name], *argv]
-        return await asyncio.to_thread(
-            subprocess.run, command, input=stdin, capture_output=True, timeout=timeout_s, check=False
-        )
+        return await compose_command.execute(self._running("run_on").names[name], argv, stdin, timeout_s)
 
     # Links.
 
@@ -339,6 +333,15 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         if self._up is None:
             raise ClusterError(f"`{verb}` needs a running cluster")
         return self._up
+
+
+async def copy_logs(engine: Engine, container: str, files: Sequence[str], mirror: Path) -> dict[str, Source]:
+    """Copy the log files that these patterns name out of a container into a new directory, and return them."""
+    await asyncio.to_thread(shutil.rmtree, mirror, ignore_errors=True)
+    mirror.mkdir(parents=True)
+    for path in dict.fromkeys(map(fixed_part, files)):
+        await engine.copy(container, path, mirror, lambda file: bool(log_of(file, files)))
+    return find(mirror, files)
 
 
 async def _ending(node: str) -> None:

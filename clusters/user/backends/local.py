@@ -188,6 +188,10 @@ class SystemCluster(Members, Versions, HasPoints):
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         return await super()._spawn(name, argv, env | self.decryption.environment(name, env))
 
+    async def find_workers(self) -> list[str]:
+        """Return the nodes that take jobs instead of calls."""
+        return [name for name in self.nodes if not self._direct[name].address]
+
     def _dialled(self) -> Mapping[str, Node]:
         return self._places if self.has_client_links else self._direct
 

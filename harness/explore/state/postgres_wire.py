@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import hmac
 import secrets
 import socket
 from collections.abc import Mapping
 from typing import Any
 
+from crosswind.clusters.proxies.logins import postgres_answer
 from crosswind.harness.explore.state.tracker import ANSWER_S, Store, StoreError
+
+_SASL_FINAL = 12
 
 
 class Refused(StoreError):
@@ -46,21 +46,14 @@ class Connection:
     def _log_in(self, user: str, password: bytes, settings: Mapping[str, str]) -> None:
         words = "".join(f"{name}\0{value}\0" for name, value in {"user": user, **settings}.items())
         self._send(b"", b"\0\3\0\0" + words.encode() + b"\0")
-        first = b"n=,r=" + secrets.token_hex().encode()
+        nonce = secrets.token_bytes(18)
         while (message := self._receive()) != (b"R", bytes(4)):
-            kind, method, data = message[0], int.from_bytes(message[1][:4]), message[1][4:]
+            kind, body = message
             if kind == b"E":
-                raise Refused(message[1])
-            if method == 3:
-                self._send(b"p", password + b"\0")
-            elif method == 5:
-                inner = hashlib.md5(password + user.encode()).hexdigest().encode()
-                self._send(b"p", b"md5%b\0" % hashlib.md5(inner + data).hexdigest().encode())
-            elif method == 10:
-                self._send(b"p", b"SCRAM-SHA-256\0" + (len(first) + 3).to_bytes(4) + b"n,," + first)
-            elif method == 11:
-                self._send(b"p", _scram_proof(password, first, data))
-            elif method != 12:
+                raise Refused(body)
+            if answer := postgres_answer(body, user.encode(), password, nonce):
+                self._send(b"p", answer)
+            elif int.from_bytes(body[:4]) != _SASL_FINAL:
                 raise StoreError("it asks for a kind of login other than a password; allow scram-sha-256")
         self._rows()
 
@@ -88,12 +81,3 @@ class Connection:
         if len(head := self._reader.read(5)) < 5:
             raise ConnectionError("the server closed the connection")
         return head[:1], self._reader.read(int.from_bytes(head[1:]) - 4)
-
-
-def _scram_proof(password: bytes, first: bytes, challenge: bytes) -> bytes:
-    """Return the client's final message of RFC 5802."""
-    said = {it[:1]: it[2:] for it in challenge.split(b",")}
-    salted = hashlib.pbkdf2_hmac("sha256", password, base64.b64decode(said[b"s"]), int(said[b"i"]))
-    key, final = hmac.digest(salted, b"Client Key", "sha256"), b"c=biws,r=" + said[b"r"]
-    signature = hmac.digest(hashlib.sha256(key).digest(), b",".join((first, challenge, final)), "sha256")
-    return final + b",p=" + base64.b64encode(bytes(a ^ b for a, b in zip(key, signature, strict=True)))

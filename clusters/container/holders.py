@@ -1,0 +1,232 @@
+"""The lasting part of a Compose file's copy: its networks, the side container, and a holder for each container.
+
+A holder only sleeps. It has the addresses and names of a service, whose container joins its network namespace. So the
+addresses outlast every restart, and the relays are in place before the service's program runs. An exploration keeps
+the holders from one cluster to the next, and gives each cluster new containers and volumes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import json
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from crosswind.clusters.container import compose_command, compose_copy, private_copies, sidecar
+from crosswind.clusters.container.addresses import addresses_of
+from crosswind.clusters.container.compose_copy import SIDE
+from crosswind.clusters.container.compose_services import Service, Stack, read_stack
+from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.container.leftovers import free_slot, start_janitor
+from crosswind.clusters.container.projects import PROJECT_LABEL
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine.pipe import GOODBYE
+from crosswind.system.description import Description
+
+if TYPE_CHECKING:
+    from docker import APIClient
+
+# Images may have to be pulled or built.
+CREATED_WITHIN_S = 900.0
+_HOLDER = "crosswind-holder-"
+# The settings of a service that belong to its network namespace.
+_OF_THE_NETWORK: tuple[str, ...] = ("networks", "network_mode", "hostname", "domainname", "mac_address")
+_OF_THE_NETWORK += ("dns", "dns_search", "dns_opt", "extra_hosts", "expose")
+
+
+def role_of(service: str) -> str:
+    """Return the role of a service. The name "client" stands for the test."""
+    return "client-service" if service == "client" else service
+
+
+def containers_of(stack: Stack) -> dict[str, Service]:
+    """Return {the name of a container: its service}. Raises ClusterError."""
+    found: dict[str, Service] = {}
+    for service in stack.services.values():
+        role, mode = role_of(service.name), stack.file["services"][service.name].get("network_mode", "")
+        if mode.startswith(("service:", "container:")) and not service.once:
+            raise ClusterError(
+                f"{service.name} has `network_mode: {mode}`, so its calls cannot be told from those of that service;"
+                " give it a network of its own in a second Compose file"
+            )
+        for name in [role] if service.count == 1 else [f"{role}-{it + 1}" for it in range(service.count)]:
+            if found.setdefault(name, service) is not service:
+                raise ClusterError(f"two services have a container called {name}; rename one of them")
+    return found
+
+
+def with_holders(stack: Stack, image: str) -> Facts:
+    """Return the copy. Each replica is a service of its own there, since it needs a holder of its own."""
+    side = sidecar.service(image)
+    side["cap_add"].append("KILL")
+    made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
+    originals, containers = made["services"], containers_of(stack)
+    services = made["services"] = {SIDE: originals.pop(SIDE)}
+    aliases = {name: [name] for name in originals}
+    for original in originals.values():
+        for name, _, alias in (link.partition(":") for link in original.pop("links", ())):
+            aliases[name] += [alias] if alias else []
+        if original.get("network_mode") == "bridge":  # the user's containers are on the engine's own bridge
+            original["networks"] = {original.pop("network_mode"): None}
+            made.setdefault("networks", {}).setdefault("bridge", {"labels": services[SIDE]["labels"]})
+    first = {service.name: name for name, service in reversed(containers.items())}
+    for name, service in containers.items():
+        it = services[name] = copy.deepcopy(originals[service.name])
+        for setting in ("depends_on", "scale", "restart"):  # the cluster follows these itself
+            it.pop(setting, None)
+        it["deploy"] = {"resources": it.get("deploy", {}).get("resources", {})}
+        # The engine's healthchecks would be traffic in every trial, and a logging driver may send to a server.
+        it |= {"healthcheck": {"disable": True}, "logging": {"driver": "none"}}
+        if name != first[service.name]:
+            _use_built_image(it)
+        if (mode := it.get("network_mode", "")).startswith("service:"):
+            it["network_mode"] = f"service:{_HOLDER}{first[mode.removeprefix('service:')]}"
+            continue
+        holder = services[_HOLDER + name] = {key: it.pop(key) for key in _OF_THE_NETWORK if key in it}
+        for network, how in holder.get("networks", {}).items():
+            names = [*(how or {}).get("aliases", ()), *aliases[service.name]]
+            holder["networks"][network] = {**(how or {}), "aliases": names}
+        sysctls = it.get("sysctls", {})
+        holder["sysctls"] = {key: sysctls.pop(key) for key in list(sysctls) if key.startswith("net.")}
+        holder |= {key: services[SIDE][key] for key in ("image", "entrypoint", "cap_drop", "labels")}
+        it["network_mode"] = f"service:{_HOLDER}{name}"
+    return made
+
+
+def _use_built_image(service: Facts) -> None:
+    if service.pop("build", None):
+        service["pull_policy"] = "never"
+
+
+class Holders:
+    """One copy on the engine. If this process is killed, another removes it. Methods raise ClusterError.
+
+    running: {container: {"pid", "addresses"} of its holder}, once the holders run
+    """
+
+    def __init__(self, stack: Stack) -> None:
+        self.stack, self._containers = stack, containers_of(stack)
+        self.running: Facts = {}
+        with contextlib.ExitStack() as undo:
+            self.engine = undo.enter_context(contextlib.closing(Engine()))
+            self._copy = with_holders(stack, sidecar.image(self.engine))
+            self._slot = free_slot(self.engine)
+            undo.callback(self._slot.release)
+            self._janitor = start_janitor(self._slot)
+            self._undo = undo.pop_all()
+
+    def container(self, name: str) -> str:
+        """Return the engine's name of a container."""
+        return f"{self._slot.project}-{name}-1"
+
+    def image(self, name: str) -> str:
+        return str(self._copy["services"][name]["image"])
+
+    async def create(self, directory: Path) -> None:
+        """Create the containers and volumes that are missing, and start none of the user's."""
+        file = directory / "compose.json"
+        file.write_text(json.dumps(self._copy, indent=2))
+        options = ["--env-file", os.devnull, "-p", self._slot.project, "create", "--no-recreate"]
+        assert self._janitor.stdin
+        # Compose may outlive this process. With this pipe open, the janitor waits for it.
+        keep = [self._janitor.stdin.fileno()]
+        await compose_command.run([file], options, {"COMPOSE_COMPATIBILITY": "0"}, CREATED_WITHIN_S, keep)
+        for name, service in self._containers.items():
+            _use_built_image(self._copy["services"][name])
+            fill = partial(private_copies.fill, container=self.container(name), copies=service.copies)
+            await self.engine.call(f"copy files into {name}", fill)
+
+    async def start(self) -> None:
+        """Start the holders, one after another, since Docker 20.10 can deadlock if endpoints change at once."""
+
+        def start(api: APIClient, name: str) -> Facts:
+            api.start(self.container(_HOLDER + name))
+            facts = api.inspect_container(self.container(_HOLDER + name))
+            return {"pid": facts["State"]["Pid"], "addresses": addresses_of([facts])}
+
+        for name in self._containers:
+            if _HOLDER + name in self._copy["services"]:
+                self.running[name] = await self.engine.call(f"start {name}", partial(start, name=name))
+
+    async def empty(self) -> None:
+        """Remove the user's containers and all volumes. These containers have no endpoints, so they go at once."""
+
+        def remove_volumes(api: APIClient) -> None:
+            for volume in api.volumes({"label": f"{PROJECT_LABEL}={self._slot.project}"})["Volumes"] or ():
+                api.remove_volume(volume["Name"])
+
+        removals = (self.engine.remove(self.container(name)) for name in self._containers)
+        for error in filter(None, await asyncio.gather(*removals, return_exceptions=True)):
+            raise error
+        await self.engine.call("remove the volumes of the copy", remove_volumes)
+
+    def remove(self) -> None:
+        """Remove the whole copy. If that fails or is interrupted, the janitor tries again."""
+        assert self._janitor.stdin
+        with self._undo, self._janitor.stdin:
+            self.engine.remove_project(self._slot.project)
+            self._janitor.communicate(GOODBYE)
+
+
+@dataclass
+class _Kept:
+    stacks: dict[object, Stack] = field(default_factory=dict)
+    idle: list[Holders] = field(default_factory=list)
+
+
+# The open blocks of `keeping`. The first has all that is kept. A fork must not use its parent's holders.
+_BLOCKS: list[_Kept] = []
+os.register_at_fork(after_in_child=_BLOCKS.clear)
+
+
+@contextlib.contextmanager
+def keeping() -> Iterator[None]:
+    """Read each Compose file only once within this block, and keep its holders for the next cluster."""
+    if _BLOCKS:
+        yield
+        return
+    _BLOCKS.append(kept := _Kept())
+    try:
+        yield
+    finally:
+        _BLOCKS.clear()
+        with contextlib.ExitStack() as removals:
+            for holders in kept.idle:
+                removals.callback(holders.remove)
+
+
+def stack_of(system: Any) -> Stack:
+    """Return `read_stack` of a system; within `keeping`, the same object each time."""
+    said, stacks = Description.of(system), _BLOCKS[0].stacks if _BLOCKS else {}
+    key = said.kind, repr((said.compose, said.services, said.may_reach))
+    if key not in stacks:
+        stacks[key] = read_stack(said)
+    return stacks[key]
+
+
+def take(stack: Stack) -> Holders:
+    """Return holders that were kept for this stack, or else new ones."""
+    idle = _BLOCKS[0].idle if _BLOCKS else []
+    kept = next((it for it in idle if it.stack is stack), None)
+    if kept:
+        idle.remove(kept)
+    return kept or Holders(stack)
+
+
+async def give_back(holders: Holders, *, are_sound: bool) -> None:
+    """End the use of holders. Keep them if they are sound, and a block of `keeping` is open."""
+    try:
+        await holders.empty()
+    except ClusterError:  # a start that has failed may not have made all containers
+        are_sound = False
+    if are_sound and _BLOCKS:
+        _BLOCKS[0].idle.append(holders)
+    else:
+        await asyncio.to_thread(holders.remove)

@@ -1,0 +1,43 @@
+"""What a Compose file says about when its services start, are ready, and start again."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from crosswind.clusters.container.compose_services import Stack
+from crosswind.clusters.facts import Facts
+
+HEALTHY = "service_healthy"
+
+
+def needs(stack: Stack, name: str) -> set[str]:
+    """Return the services that must be ready, or have ended, before this one starts.
+
+    Stores come first even if the file does not say so, since else chance would decide whether a start succeeds.
+    """
+    said = stack.file["services"]
+    stores = [it.name for it in stack.services.values() if it.login and not said[it.name].get("depends_on")]
+    return {*said[name].get("depends_on", ()), *([] if name in stores else stores)}
+
+
+def conditions(stack: Stack, name: str) -> set[str]:
+    """Return the conditions on which other services wait for this one."""
+    waits = (it.get("depends_on", {}) for it in stack.file["services"].values())
+    return {it[name]["condition"] for it in waits if name in it}
+
+
+def restarts(service: Facts, code: int) -> bool:
+    """Tell whether the engine would start a service again after it has ended with this code."""
+    policy = service.get("deploy", {}).get("restart_policy")
+    said = policy.get("condition", "any") if policy else service.get("restart", "no")
+    return said in ("always", "unless-stopped", "any") or (said.startswith("on-failure") and code != 0)
+
+
+def healthcheck(service: Facts, image: Mapping[str, Facts]) -> list[str]:
+    """Return the command of a service's healthcheck, or [] if it has none. image: the `Config` of its image"""
+    said = service.get("healthcheck", {})
+    test = [it.replace("$$", "$") for it in said.get("test", ())] or (image.get("Healthcheck") or {}).get(
+        "Test"
+    )
+    kind, *words = ["NONE"] if said.get("disable") or not test else test
+    return {"CMD": words, "CMD-SHELL": ["/bin/sh", "-c", *words]}.get(kind, [])

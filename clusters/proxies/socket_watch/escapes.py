@@ -1,0 +1,90 @@
+"""The traffic of containers that no relay carries: calls that leave the stack, UDP, IPv6 and Unix sockets."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import ip_address
+from pathlib import Path, PurePosixPath
+
+from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.proxies.socket_watch import flows
+from crosswind.clusters.proxies.socket_watch.bypasses import address_text
+from crosswind.clusters.proxies.socket_watch.harmless import Harmless
+from crosswind.clusters.proxies.socket_watch.outside_calls import MOST_SEEN
+
+# The engine's resolver asks other name servers from within the container's network.
+_DNS_PORT = 53
+UNWATCHED = "this kernel did not report all connections of {}, so calls that leave the stack may be unseen"
+
+
+class Escapes:
+    """What was seen so far. owners: {address: its container}
+
+    strangers: (node, address) of the TCP calls to servers outside the stack. said: a sentence for each of the rest
+    """
+
+    def __init__(self, owners: Mapping[str, str], harmless: Harmless) -> None:
+        self._owners, self._harmless = owners, harmless
+        self.strangers: dict[Pair, None] = {}
+        self.said: dict[str, None] = {}
+
+    def watch(self, node: str) -> socket.socket:
+        """Return the socket for `hear`. Call it in the node's network namespace, before its program starts."""
+        events = flows.subscribe()
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            probe.bind(("127.0.0.1", 0))
+            probe.sendto(b"", probe.getsockname())
+        if not list(flows.read(events)):
+            self.said[UNWATCHED.format(node)] = None
+        return events
+
+    def hear(self, events: socket.socket, node: str) -> None:
+        try:
+            for flow in flows.read(events):
+                if self._owners.get(flow.source, node) == node and len(self.said) < MOST_SEEN:
+                    self._note(node, flow)
+        except OSError:
+            self.said[UNWATCHED.format(node)] = None
+
+    def _note(self, node: str, flow: flows.Flow) -> None:
+        server = self._owners.get(flow.target)
+        if server == node or ip_address(flow.target).is_loopback or (flow.port == _DNS_PORT and not server):
+            return
+        address = address_text((flow.target, flow.port))
+        if flow.protocol == socket.IPPROTO_UDP:
+            if not self._harmless.udp(node, flow.port):
+                self._say(
+                    f"{node} sends UDP to port {flow.port} of {server or flow.target}", f"udp:{flow.port}"
+                )
+        elif self._harmless.tcp(node, flow.port, by_name=False):
+            return
+        elif not server and len(self.strangers) < MOST_SEEN:
+            self.strangers[node, address] = None
+        elif server and ":" in flow.target:
+            self._say(f"{node} calls port {flow.port} of {server} over IPv6", f"tcp:{flow.port}")
+
+    def look_at_unix_sockets(self, node: str, pid: int, shared: Sequence[str]) -> None:
+        """Note a node's Unix sockets in the directories that it shares. Their calls are too short to be sampled."""
+        with contextlib.suppress(OSError):  # the node has ended
+            for path in _unix_paths(pid):
+                is_shared = any(_real(path).is_relative_to(_real(it)) for it in shared)
+                if is_shared and not self._harmless.unix(path):
+                    self._say(f"{node} shares the Unix socket {path} with another service", f"unix:{path}")
+
+    def _say(self, what: str, entry: str) -> None:
+        self.said[f"{what}, which no fault reaches; use TCP over IPv4, or add {entry!r} to `harmless`"] = None
+
+
+def _unix_paths(pid: int) -> Iterator[str]:
+    for line in os.fsdecode(Path(f"/proc/{pid}/net/unix").read_bytes()).splitlines()[1:]:
+        fields = line.split(maxsplit=7)
+        if len(fields) == 8 and not fields[7].startswith("@"):
+            yield str(Path(f"/proc/{pid}/cwd").readlink() / fields[7])
+
+
+def _real(path: str) -> PurePosixPath:
+    """Follow the link that nearly all images have."""
+    return PurePosixPath(path.removeprefix("/var") if f"{path}/".startswith("/var/run/") else path)

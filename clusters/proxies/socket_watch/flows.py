@@ -1,0 +1,47 @@
+"""Hears of each new flow in a network namespace from the kernel's connection tracking. Needs NET_ADMIN there.
+
+Unlike a sample of the sockets, this also meets the shortest connection and a single datagram.
+"""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Iterator
+from typing import NamedTuple
+
+# From linux/netlink.h and linux/netfilter/nfnetlink.h.
+_NETLINK_NETFILTER, _NEW_FLOWS = 12, 1
+# An event begins with its original tuple. The addresses come after the headers of the message and of three attributes.
+_FAMILY_AT, _SOURCE_AT = 16, 32
+
+
+class Flow(NamedTuple):
+    protocol: int
+    source: str
+    target: str
+    port: int
+
+
+def subscribe() -> socket.socket:
+    """Return a socket that gets the new flows of this thread's namespace, if that has a rule which tracks them."""
+    events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+    events.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**22)
+    events.bind((0, _NEW_FLOWS))
+    events.setblocking(False)
+    return events
+
+
+def read(events: socket.socket) -> Iterator[Flow]:
+    """Yield the TCP and UDP flows that have begun since the last call. Raises OSError if some were dropped."""
+    while True:
+        try:
+            event = events.recv(2**12)
+        except BlockingIOError:
+            return
+        family = event[_FAMILY_AT]
+        size = 4 if family == socket.AF_INET else 16
+        source, target, protocol = struct.unpack_from(f"!{size}s4x{size}s8xB", event, _SOURCE_AT)
+        if protocol in (socket.IPPROTO_TCP, socket.IPPROTO_UDP):
+            (port,) = struct.unpack_from("!H", event, _SOURCE_AT + 2 * size + 28)
+            yield Flow(protocol, socket.inet_ntop(family, source), socket.inet_ntop(family, target), port)

@@ -1,0 +1,97 @@
+"""Carries TCP connections as messages, so that a test reaches containers to which its machine has no route."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import socket
+import struct
+from collections.abc import Callable
+from typing import Literal, cast
+
+Event = Literal["data", "fin", "reset", "full", "drained"]
+
+
+class Tunnel:
+    """One side of the tunnel. send(number, event, data) must make the other side `hear` that, in order."""
+
+    def __init__(self, send: Callable[[int, Event, str], None]) -> None:
+        self._send = send
+        self._ends: dict[int, _End] = {}
+
+    def open(self, number: int) -> asyncio.Protocol:
+        """Return the protocol for this side's socket of a connection. Both sides give it the same number."""
+        end = self._ends[number] = _End(
+            lambda event, data: self._send(number, event, data), lambda: self._ends.pop(number, None)
+        )
+        return end
+
+    def hear(self, number: int, event: Event, data: str) -> None:
+        if end := self._ends.get(number):
+            end.hear(event, data)
+
+    def close(self) -> None:
+        for end in list(self._ends.values()):
+            end.hear("reset", "")
+
+
+class _End(asyncio.Protocol):
+    """A socket that does what happens to its twin at the other side, including half-closes and resets."""
+
+    def __init__(self, send: Callable[[Event, str], None], forget: Callable[[], object]) -> None:
+        self._send, self._forget = send, forget
+        self._transport: asyncio.Transport | None = None
+        self._early: list[tuple[Event, str]] = []
+        self._open_directions = 2
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        while self._early:
+            self.hear(*self._early.pop(0))
+
+    def data_received(self, data: bytes) -> None:
+        self._send("data", base64.b64encode(data).decode())
+
+    def eof_received(self) -> bool:
+        self._send("fin", "")
+        self._end_direction()
+        return True
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._forget()
+        if self._open_directions:
+            self._send("reset", "")
+
+    def pause_writing(self) -> None:
+        self._send("full", "")
+
+    def resume_writing(self) -> None:
+        self._send("drained", "")
+
+    def hear(self, event: Event, data: str) -> None:
+        transport = self._transport
+        if transport is None:
+            self._early.append((event, data))
+        elif transport.is_closing():
+            return
+        elif event == "data":
+            transport.write(base64.b64decode(data))
+        elif event == "full":
+            transport.pause_reading()
+        elif event == "drained":
+            transport.resume_reading()
+        elif event == "fin":
+            try:
+                transport.write_eof()
+                self._end_direction()
+            except OSError:  # the peer has reset the connection meanwhile
+                transport.abort()
+        else:
+            no_linger = struct.pack("ii", 1, 0)  # which makes a close send RST
+            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, no_linger)
+            transport.abort()
+
+    def _end_direction(self) -> None:
+        self._open_directions -= 1
+        if self._transport and not self._open_directions:
+            self._transport.close()

@@ -1,0 +1,240 @@
+"""The supervisor of a Compose file's copy. It runs in the side container, and sees the processes of all containers.
+
+Each service lives in the network namespace of its holder (container/holders.py). There, nftables leads all incoming
+TCP to one relay, which learns the caller from the source address, and the server's port from the kernel. The test's
+own connections come through the pipe that also carries its requests (proxies/tunnel.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import socket
+import struct
+from collections.abc import Callable, Iterator
+from functools import partial
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine import namespaces, pipe, process_tree
+from crosswind.clusters.machine.addresses import Address, listen
+from crosswind.clusters.machine.host import accept, check_limits
+from crosswind.clusters.netns.hosts.redirects import EVERY_PORT, redirect, stand_in
+from crosswind.clusters.proxies.listeners import CLIENT, Routes
+from crosswind.clusters.proxies.lock_waits import LockWaits
+from crosswind.clusters.proxies.proxy import prepare
+from crosswind.clusters.proxies.socket_watch import sockets
+from crosswind.clusters.proxies.socket_watch.escapes import Escapes
+from crosswind.clusters.proxies.socket_watch.harmless import Harmless
+from crosswind.clusters.proxies.threads import Threads
+from crosswind.clusters.proxies.tunnel import Event, Tunnel
+from crosswind.clusters.relays import RELAY_PORTS
+from crosswind.clusters.supervisor import Supervisor
+
+RELAY_PORT = RELAY_PORTS[0]
+# From linux/netfilter_ipv4.h.
+_SO_ORIGINAL_DST = 80
+# A program has finished its start when so many looks in a row find it waiting.
+_IDLE_LOOKS, _IDLE_PAUSE_S = 6, 0.015
+
+
+class SideSupervisor(Supervisor):
+    """Answers the requests of backends/stack.py. It tells {"tunnel": …}, and {"killed": node} before a crash."""
+
+    async def open_stack(
+        self, holders: Facts, nodes: Facts, is_new: bool, harmless: list[str], **links: Any
+    ) -> None:
+        """Open the relays, before any of the user's programs runs.
+
+        holders: {container: {"pid", "addresses"}}. is_new: whether they have no rules yet
+        nodes:   {a container that has links: {"login": [port, user, password], "shared": what others mount too}}
+        links:   as Routes takes them
+        """
+        self._loop, self._holders, self._nodes = asyncio.get_running_loop(), holders, nodes
+        self._own = os.open("/proc/self/ns/net", os.O_RDONLY)
+        self._owners = {address: name for name, it in holders.items() for address in it["addresses"]}
+        taps = self._open_taps(self._crash, links["seed"], naming=True)
+        self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
+        self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
+        self._escapes = Escapes(self._owners, Harmless(harmless, {name: {} for name in nodes}))
+        self._tunnel = Tunnel(lambda *message: self._tell({"tunnel": message}))
+        self._loopback = socket.create_server(("127.0.0.1", 0))
+        self._pids: dict[str, int] = {}
+        self._starting: dict[str, list[Callable[[], None]]] = {}
+        self._called: dict[str, int] = {}
+        self._callers: set[str] = set()
+        try:
+            for name in holders:
+                with self._within(name):
+                    self._open_relay(name, is_new=is_new)
+        except OSError as error:
+            raise ClusterError(
+                f"exchanges between containers cannot be watched ({error}); on the engine's host, try"
+                " `sudo modprobe -a nft_chain_nat nft_nat nft_redir nft_socket nf_conntrack_netlink`"
+            ) from None
+
+    def _open_relay(self, name: str, *, is_new: bool) -> None:
+        listener = listen(("0.0.0.0", RELAY_PORT))
+        self._loop.add_reader(listener, self._accept, listener, name)
+        if is_new:
+            redirect({EVERY_PORT: RELAY_PORT}, [it for it in self._owners if ":" not in it])
+        if name in self._nodes:
+            events = self._escapes.watch(name)
+            self._loop.add_reader(events, self._escapes.hear, events, name)
+
+    @contextlib.contextmanager
+    def _within(self, name: str) -> Iterator[None]:
+        """Make the block's sockets in a container's network."""
+        namespaces.join(f"/proc/{self._holders[name]['pid']}/ns/net")
+        try:
+            yield
+        finally:
+            namespaces.join(f"/proc/self/fd/{self._own}")
+
+    def _socket_in(self, name: str) -> socket.socket:
+        with self._within(name):
+            return socket.socket()
+
+    # Connections.
+
+    def _accept(self, listener: socket.socket, node: str) -> None:
+        if (caller := accept(listener)) is None:
+            return
+        try:
+            address = caller.getpeername()[0]
+            port, host = struct.unpack("!2xH4s8x", caller.getsockopt(socket.SOL_IP, _SO_ORIGINAL_DST, 16))
+        except OSError:  # it was reset
+            port = RELAY_PORT
+        if port == RELAY_PORT:  # else the relay would dial itself without end
+            caller.close()
+            return
+        source = self._owners.get(address, "")
+        self._carry(
+            caller, source, node, (socket.inet_ntoa(host), port), stand_in(address) if source else None
+        )
+
+    def _carry(
+        self, caller: socket.socket, source: str, node: str, server: Address, host: str | None
+    ) -> None:
+        for end in self._starting.keys() & {source, node}:  # a crash needs the pid
+            self._starting[end].append(partial(self._carry, caller, source, node, server, host))
+            return
+        if source == CLIENT or source in self._nodes:
+            self._called[node] = server[1]
+            self._callers.add(source)
+        prepare(caller)
+        new_socket = partial(self._socket_in, node)
+        self._routes.carry(caller, source, node, server, source_host=host, new_socket=new_socket)
+
+    async def dial(self, number: int, node: str, port: int, direct: bool) -> None:
+        """Take a connection of the test. It gets a pair of TCP sockets here, since a Unix socket has no reset."""
+        near, end = socket.create_connection(self._loopback.getsockname()), self._tunnel.open(number)
+        host = next((it for it in self._holders[node]["addresses"] if ":" not in it), "127.0.0.1")
+        prepare(near)
+        self._carry(self._loopback.accept()[0], "" if direct else CLIENT, node, (host, port), None)
+        await self._loop.create_connection(lambda: end, sock=near)
+
+    async def tunnel(self, number: int, event: Event, data: str) -> None:
+        self._tunnel.hear(number, event, data)
+
+    async def bypasses(self) -> Facts:
+        for pid, name in self._groups().items():
+            self._escapes.look_at_unix_sockets(name, pid, self._nodes[name]["shared"])
+        return {"said": list(self._escapes.said)}
+
+    async def strangers(self, closely: bool) -> Facts:
+        return {"calls": list(self._escapes.strangers)}
+
+    # Processes.
+
+    async def starting(self, name: str) -> None:
+        """Hold a node's new connections until `started`."""
+        self._starting.setdefault(name, [])
+
+    async def started(self, name: str, pid: int) -> None:
+        """Take the pid of a container's first process, or 0 if it has ended."""
+        self._pids[name] = pid
+        for carry in self._starting.pop(name, ()):
+            carry()
+
+    async def kill(self, names: list[str]) -> Facts:
+        for name in names:
+            self._kill_now(name)
+        return {}
+
+    def _kill_now(self, name: str) -> None:
+        """Kill at once, which the engine cannot. Children would outlive the first process for a moment."""
+        for pid in [pid for pid, node in self._groups().items() if node == name]:
+            self._tell({"killed": name})
+            process_tree.send([pid, *process_tree.descendants(pid)], signal.SIGKILL)
+
+    def _groups(self) -> dict[int, str]:
+        return {pid: name for name, pid in self._pids.items() if self._is_alive(name, pid)}
+
+    def _is_alive(self, name: str, pid: int) -> bool:
+        """Tell whether a process runs, and is still the container's. Any other may get its pid after it."""
+        try:
+            return Path(f"/proc/{pid}/ns/net").samefile(f"/proc/{self._holders[name]['pid']}/ns/net")
+        except OSError:
+            return False
+
+    async def running(self) -> Facts:
+        """Leave out a program that is ending. It loses its command line before its sockets close."""
+        return {"names": [name for pid, name in self._groups().items() if process_tree.command_line(pid)]}
+
+    async def still_harmed(self) -> Facts:
+        return {"said": self.network.still_harmed()}
+
+    async def listening(self, name: str) -> Facts:
+        """Result: {"ports": those on which a container listens for others}."""
+        with self._within(name):
+            bound = [it.local for it in sockets.tcp(sockets.LISTENING)]
+        return {
+            "ports": sorted({port for host, port in bound if not ip_address(host).is_loopback} - {RELAY_PORT})
+        }
+
+    async def is_idle(self, name: str) -> Facts:
+        """Result: {"idle": whether a node neither computes nor waits for the reply to an SQL statement}."""
+        with contextlib.closing(Threads(self._pids[name])) as threads:
+            for _ in range(_IDLE_LOOKS):
+                asked = [tap.asked for tap in self._taps.open if tap.link[0] == name and tap.asked]
+                waits = any(it.protocol in ("postgres", "mysql") and not it.outcome for it in asked)
+                if waits or not threads.activity(()):
+                    return {"idle": False}
+                await asyncio.sleep(_IDLE_PAUSE_S)
+        return {"idle": True}
+
+    # Races.
+
+    async def calls(self) -> Facts:
+        """Result: {"called": the nodes that have got a connection over a link, "callers": the ends that made one}."""
+        return {"called": list(self._called), "callers": list(self._callers)}
+
+    async def hold_steps(self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int) -> None:
+        """Ask about locks from each server's own loopback. The test's addresses and its pid mean nothing here."""
+        for name in self._nodes.keys() - self._lock_waits.keys():
+            port, user, password = self._nodes[name]["login"] or (self._called.get(name, 0), "", "")
+            self._lock_waits[name] = LockWaits(
+                ("127.0.0.1", port), user, password, partial(self._socket_in, name)
+            )
+        await super().hold_steps(workers, {}, pid)
+
+    def _roots(self, test: int) -> list[int]:
+        return list(self._groups())
+
+
+async def main() -> None:
+    check_limits()
+    requests, tell = await pipe.standard_streams()
+    serving = asyncio.create_task(pipe.serve(requests, SideSupervisor(tell), tell))
+    pipe.cancel_on_error(serving)
+    await asyncio.wait([serving])
+
+
+if __name__ == "__main__":
+    asyncio.run(main())

@@ -1,0 +1,386 @@
+"""An unchanged Compose file behind proxies, for scripted tests and explorations: each service is a role.
+
+The supervisor runs in the side container (side_supervisor.py). This side needs only the Docker engine: no route to a
+container and no sight of its processes, neither of which Docker Desktop gives.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from crosswind._polling import until
+from crosswind.clusters.container import compose_command, holders, readiness, sidecar
+from crosswind.clusters.container.compose_copy import SIDE
+from crosswind.clusters.container.containers import STOPPED_WITHIN_S
+from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.logs.files import OUTPUT, Source
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.supervisor_client import Supervision
+from crosswind.clusters.proxies.listeners import CLIENT
+from crosswind.clusters.user.backends.compose import copy_logs
+from crosswind.clusters.user.backends.local import DELAY_S, STALL_LIMIT_S, SystemCluster
+from crosswind.clusters.user.base import POLL_S
+from crosswind.clusters.user.forwarding import Forwarding
+from crosswind.clusters.user.layout import Layout
+from crosswind.clusters.user.roles import NEWS_S
+from crosswind.system.interface import Node
+
+# How long to wait for what may never come: a port that only an image declares, or that only a debugger would open.
+PORT_S = 3.0
+# A program without a port that computes for so long is taken to have started.
+BUSY_S = 15.0
+# The exit codes of a command that is missing or cannot run.
+_NO_COMMAND = (126, 127)
+
+
+class StackCluster(SystemCluster):
+    """The containers of a Compose file, but for those that run once. Verbs and facts are as in SystemCluster."""
+
+    name = "stack"
+    capabilities = frozenset(
+        {"cut", "hold", "delay", "pause", "kill", "reset", "lose-reply", "close", "delay-request"}
+    )
+
+    def __init__(self, system: Any, seed: int, nodes: Sequence[str], *, data_dir: Path) -> None:
+        super().__init__(system, seed, nodes, data_dir=data_dir, scripted=True)
+        self._holders: holders.Holders | None = None
+        self._forwarding = Forwarding()
+        self._pids: dict[str, int] = {}
+        self._started_s: dict[str, float] = {}
+        self._images: dict[str, Facts] = {}
+        # {container: the task that ends with its last start, and has its exit code}
+        self._lives: dict[str, asyncio.Task[int]] = {}
+        self._ordered_to_end: set[str] = set()
+        self._frozen: set[str] = set()
+        self._finished: set[str] = set()  # services of unknown kind that have turned out to run only once
+        # The ports on which each node listened when it was first ready, and why its healthcheck last failed.
+        self._ports: dict[str, list[int]] = {}
+        self._unhealthy: dict[str, str] = {}
+        self._is_up = False
+
+    @staticmethod
+    def check(system: Any) -> None:
+        """Raise ClusterError if there is no Docker engine."""
+        Engine().close()
+
+    @classmethod
+    def offers(cls, system: Any) -> frozenset[str]:
+        return super().offers(system) - {"throttle", "members", "versions"}
+
+    def layout_of(self, system: Any, nodes: Sequence[str]) -> Layout:  # type: ignore[override]
+        """Read the file, and return its containers. Their ports are known only once they run."""
+        self.stack = holders.stack_of(system)
+        self._services = holders.containers_of(self.stack)
+        roles = {name: holders.role_of(it.name) for name, it in self._services.items() if not it.once}
+        if not roles:
+            raise ClusterError(
+                "all services of the Compose file run only once; at least one must keep running"
+            )
+        served = [name for name in roles if self._services[name].published] or roles
+        return Layout(roles, {name: {} for name in roles}, tuple(served), equal=False)
+
+    # Starting and stopping.
+
+    async def _open(self) -> None:
+        self._failure = asyncio.get_running_loop().create_future()
+        self.on_start({"env": self.stack.settings})
+        if self.description.keep_ports:
+            await self._open_published_ports()
+        held = self._holders = holders.take(self.stack)
+        is_new = not held.running
+        if is_new:
+            await held.create(self._data_dir)
+        # The supervisor's imports take about as long as the engine's work.
+        log, side = self._data_dir / "supervisor.log", held.container(SIDE)
+        booting = asyncio.create_task(sidecar.start_supervisor(held.engine, side, log, is_new=is_new))
+        try:
+            await (held.start() if is_new else held.create(self._data_dir))
+        finally:
+            self._supervision = Supervision(await booting, log, self._note_exit, self._fail, self._hear)
+        harmless = self.description.harmless
+        await self._ask(
+            "open_stack",
+            timeout_s=60.0,
+            holders=held.running,
+            nodes={name: self._for_supervisor(name) for name in self.nodes},
+            is_new=is_new,
+            harmless=[harmless] if isinstance(harmless, str) else list(harmless),
+            delay_s=DELAY_S,
+            stall_limit_s=STALL_LIMIT_S,
+            seed=self._seed,
+        )
+        self._forwarding.notify = self._supervision.notify
+
+    def _for_supervisor(self, name: str) -> Facts:
+        mounts = {it: self._said(it).get("volumes", []) for it in self.nodes}
+        users = Counter(source for of in mounts.values() for source in {it.get("source") for it in of})
+        shared = [it["target"] for it in mounts[name] if "source" in it and users[it["source"]] > 1]
+        login = self._services[name].login
+        return {"login": login and (login.port, login.user, login.password), "shared": shared}
+
+    async def _start_roles(self) -> None:
+        """Start each container as soon as those that it needs are ready, or have run to their end."""
+
+        async def start(name: str) -> None:
+            needs = readiness.needs(self.stack, self._services[name].name)
+            if before := [task for other, task in tasks.items() if self._services[other].name in needs]:
+                await asyncio.gather(*before)
+            await (self._first_start(name) if name in self.nodes else self._run_once(name))
+
+        self.logs.start()
+        tasks = {name: asyncio.create_task(start(name)) for name in self._services}
+        try:
+            await asyncio.gather(*tasks.values())
+        finally:
+            for task in tasks.values():
+                task.cancel()
+            await asyncio.wait(tasks.values())
+        await self.hear_exits()
+        self._is_up = True
+        self.restarts.clear()  # many programs end until what they need is there
+        self.nodes = tuple(name for name in self.nodes if name not in self._finished)
+        self.roles = {name: self.roles[name] for name in self.nodes}
+        for name in self.nodes:  # a program may have opened more ports since it was ready
+            await self._open_ports(name)
+
+    async def _first_start(self, name: str) -> None:
+        self._images[name] = await self._held.engine.image_settings(self._held.image(name))
+        self._direct[name] = self._places[name] = Node(
+            name, self._data_dir / name, {}, {}, role=self.roles[name], shell=self._shell(name)
+        )
+        self._was_ready.add(name)  # so that its restart policy holds from the beginning
+        await self.start_nodes([name])
+
+    async def _run_once(self, name: str) -> None:
+        async def has_succeeded() -> bool:
+            code = await asyncio.shield((await self._start_container(name))[1])
+            if code and not readiness.restarts(self._said(name), code):
+                raise ClusterError(f"{name} ended with code {code}{self._log(name)}")
+            return not code
+
+        remedy = f'; if it keeps running, say services = {{"{self._services[name].name}": "worker"}}'
+        await self._until(has_succeeded, lambda: f"{name} has not run to its end{remedy}{self._log(name)}")
+
+    async def stop(self) -> None:
+        """Remove the containers and volumes, and also the holders unless they are kept. Idempotent."""
+        held, self._holders = self._holders, None
+        is_sound = self._is_up and not self._failure.done()
+        self._forwarding.close()
+        for task in self._lives.values():
+            task.cancel()
+        try:
+            await super().stop()
+        finally:
+            if held:
+                await holders.give_back(held, are_sound=is_sound)
+
+    @property
+    def _held(self) -> holders.Holders:
+        if self._holders is None:
+            raise ClusterError("the cluster does not run")
+        return self._holders
+
+    def _said(self, name: str) -> Facts:
+        """Return the file's settings for a container."""
+        said: Facts = self.stack.file["services"][self._services[name].name]
+        return said
+
+    # The test's connections.
+
+    async def _open_published_ports(self) -> None:
+        """Listen on localhost as the user's own stack would, for the first container of each service."""
+        first = {self._services[name].name: name for name in reversed(self.nodes)}
+        for name in first.values():
+            for port, published in self._services[name].published.items():
+                await self._forwarding.publish(name, port, published)
+
+    async def _open_ports(self, name: str) -> None:
+        """Give a node an address on this machine for each of its ports, with the most likely one first."""
+        service, heard = self._services[name], (await self._ask("listening", name=name))["ports"]
+        likely = [*(service.ports or ()), *service.published]
+        ports = self._ports[name] = [it for it in dict.fromkeys([*likely, *heard]) if it in heard]
+        given = self.description.ports or {}
+        named = given.get(self.roles[name], given)
+        for book, direct in ((self._direct, True), (self._places, False)):
+            at = {port: await self._forwarding.address(name, port, direct=direct) for port in ports}
+            addresses = {key: at[port] for key, port in named.items() if port in ports}
+            addresses |= {str(port): address for port, address in at.items()}
+            book[name] = replace(book[name], listen=addresses, address=addresses)
+
+    def _hear(self, news: Facts) -> None:
+        if "tunnel" in news:
+            self._forwarding.hear(*news["tunnel"])
+        else:
+            self._ordered_to_end.add(news["killed"])
+
+    async def find_workers(self) -> list[str]:
+        """Return the nodes that take jobs instead of calls. A port for metrics does not make a server of one."""
+        seen = await self._ask("calls")
+        callers = seen["callers"] if CLIENT in seen["callers"] else ()
+        return [
+            name
+            for name in self.nodes
+            if name not in seen["called"]
+            and (not self._ports[name] or self._services[name].kind == "worker" or name in callers)
+        ]
+
+    # Readiness.
+
+    async def _ready(self, node: Node) -> bool:
+        """Tell whether a node has its ports open, or waits if it has none, and then passes its healthcheck.
+
+        The ports come first, since `pg_isready` also passes on the server that only initialises the data.
+        """
+        name = node.name
+        if name in self._finished:
+            return True
+        if not (await self._runs(name) and await self._has_come_up(name) and await self._is_healthy(name)):
+            return False
+        if not self._is_up:
+            await self._open_ports(name)
+        return self._of_node[name].ready is None or await super()._ready(self._direct[name])
+
+    async def _has_come_up(self, name: str) -> bool:
+        service, waited_s = self._services[name], time.monotonic() - self._started_s[name]
+        heard = {*(await self._ask("listening", name=name))["ports"]}
+        if wanted := {*(self._ports.get(name, ()) if self._is_up else service.ports or ())}:
+            return wanted <= heard
+        if service.kind == "server":
+            return bool(heard) and (heard >= {*service.published} or waited_s > PORT_S)
+        # Workers inherit EXPOSE from an image that they share, but hardly any service waits for a worker.
+        may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
+        if may_serve and not (self._is_up or heard or service.kind or waited_s > PORT_S):
+            return False
+        return waited_s > BUSY_S or bool((await self._ask("is_idle", name=name))["idle"])
+
+    async def _is_healthy(self, name: str) -> bool:
+        if not (command := readiness.healthcheck(self._said(name), self._images[name])):
+            return True
+        try:
+            code, output = await self._held.engine.execute(self._held.container(name), command)
+        except ClusterError:  # it has ended just now
+            return False
+        self._unhealthy[name] = (
+            f"; its healthcheck ends with code {code}: {host.last_line([output])}" if code else ""
+        )
+        # The user's own stack works with a check that can never pass, unless a service waits for it.
+        is_awaited = readiness.HEALTHY in readiness.conditions(self.stack, self._services[name].name)
+        return code == 0 or (code in _NO_COMMAND and not is_awaited)
+
+    def _log(self, name: str) -> str:
+        return self._unhealthy.get(name, "") + super()._log(name)
+
+    # Containers.
+
+    async def _start_container(self, name: str) -> tuple[int, asyncio.Future[int]]:
+        (directory := self._data_dir / name).mkdir(exist_ok=True)
+        logs = [directory / log for log in OUTPUT]
+        for log in logs:
+            log.touch()
+        return await self._held.engine.start_attached(self._held.container(name), *logs)
+
+    async def _start_node(self, name: str) -> Facts:
+        self._down.discard(name)
+        if await self._runs(name):
+            return {"pid": self._pids[name], "was_pid": self._pids[name]}
+        await self.logs.read([name], ended=True)  # a start may overwrite them
+        self._ordered_to_end.discard(name)
+        self._outputs[name].begin(self._outputs[name].sizes())
+        await self._ask("starting", name=name)
+        self._pids[name], code = await self._start_container(name)
+        self._lives[name] = asyncio.create_task(self._follow(name, code))
+        self._started_s[name] = time.monotonic()
+        self.starts[name] = self.starts.get(name, 0) + 1
+        await self._ask("started", name=name, pid=self._pids[name])
+        return {"pid": self._pids[name], "was_pid": 0}
+
+    async def _follow(self, name: str, exit_code: asyncio.Future[int]) -> int:
+        try:
+            code = await exit_code
+        except ClusterError as error:
+            self._fail(error)
+            return -1
+        restarts = readiness.restarts(self._said(name), code)
+        if not (code or restarts or self._is_up or self._services[name].kind):
+            self._finished.add(name)
+        elif name not in self._ordered_to_end:
+            self._of_node[name] = replace(self._of_node[name], restart=restarts)
+            self._note_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
+        return code
+
+    async def _runs(self, node: str) -> bool:
+        return node in self._lives and not self._lives[node].done()
+
+    async def _look(self, name: str) -> bool | None:
+        if self._of_node[name].leads:
+            return await super()._look(name)
+        return False if await self._runs(name) else None
+
+    async def hear_exits(self) -> None:
+        """Wait for the engine's news of the containers whose programs have ended."""
+
+        async def are_heard() -> bool:
+            running = (await self._ask("running"))["names"]
+            return all(name in running or life.done() for name, life in self._lives.items())
+
+        _: bool = await until(are_heard, NEWS_S, POLL_S / 5)
+
+    async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
+        await self._take_down(nodes)
+        await self._ask("kill", names=list(nodes))
+        return await self._until_gone(nodes)
+
+    async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
+        await self._take_down(nodes)
+        self._ordered_to_end.update(nodes)
+        await asyncio.gather(
+            *(self._held.engine.stop(self._held.container(it), STOPPED_WITHIN_S) for it in nodes)
+        )
+        facts = await self._until_gone(nodes)
+        codes = {name: self._lives[name].result() for name in nodes if facts[name]["gone"]}
+        return facts | {
+            it: facts[it] | {"exit_code": 0 if host.obeyed(code) else code} for it, code in codes.items()
+        }
+
+    async def _until_gone(self, nodes: Sequence[str]) -> Facts:
+        await self.resume([it for it in nodes if it in self._frozen])  # a frozen process cannot end
+        await asyncio.wait([self._lives[name] for name in nodes], timeout=3 * STOPPED_WITHIN_S)
+        return {name: {"pid": self._pids[name], "gone": self._lives[name].done()} for name in nodes}
+
+    async def pause(self, nodes: Sequence[str]) -> Facts:
+        return await self._freeze(nodes, frozen=True)
+
+    async def resume(self, nodes: Sequence[str]) -> Facts:
+        return await self._freeze(nodes, frozen=False)
+
+    async def _freeze(self, nodes: Sequence[str], *, frozen: bool) -> Facts:
+        facts, engine = {}, self._held.engine
+        for name in nodes:
+            now = await engine.condition(container := self._held.container(name))
+            if now.state == ("running" if frozen else "frozen"):
+                now = await (engine.pause(container) if frozen else engine.resume(container))
+            (self._frozen.add if now.state == "frozen" else self._frozen.discard)(name)
+            facts[name] = {"pid": now.pid, "state": now.state}
+        return facts
+
+    async def still_harmed(self) -> list[str]:
+        return [*await super().still_harmed(), *(f"{name} is frozen" for name in sorted(self._frozen))]
+
+    async def run_on(
+        self, name: str, argv: Sequence[str], stdin: bytes = b"", timeout_s: float = 60.0
+    ) -> subprocess.CompletedProcess[bytes]:
+        return await compose_command.execute(self._held.container(name), argv, stdin, timeout_s)
+
+    async def _log_sources(self, name: str) -> Mapping[str, Source]:
+        output = {log: Source(str(self._data_dir / name / log)) for log in OUTPUT}
+        mirror, files = self._data_dir / f"{name}.mirror", self._log_settings[name].files
+        return output | await copy_logs(self._held.engine, self._held.container(name), files, mirror)

@@ -1,0 +1,84 @@
+"""Addresses on this machine that lead, through the supervisor's pipe, to the ports of containers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import itertools
+import socket
+from collections.abc import Callable
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.proxies.tunnel import Event, Tunnel
+from crosswind.system.interface import Address
+
+
+def bind_published(service: str, port: int) -> list[socket.socket]:
+    """Return listeners for all that `localhost` may mean. Raises ClusterError, without a call, if the port is held."""
+    with contextlib.ExitStack() as undo:
+        listeners = []
+        for family, host in {socket.AF_INET: "127.0.0.1", socket.AF_INET6: "::1"}.items():
+            try:
+                listeners.append(undo.enter_context(socket.create_server((host, port), family=family)))
+            except OSError as error:
+                if error.errno == errno.EACCES:
+                    why = "needs root; publish one above 1023 in a second Compose file"
+                elif error.errno == errno.EADDRINUSE:
+                    why = "is in use; stop what listens there, such as your own stack (`docker compose stop`)"
+                elif family == socket.AF_INET6:
+                    continue  # this machine has no IPv6
+                else:
+                    raise
+                raise ClusterError(f"port {port}, which {service} publishes, {why}") from None
+        undo.pop_all()
+    return listeners
+
+
+class Forwarding:
+    """The listeners of one cluster.
+
+    notify: sends a request to the supervisor. Until it is set, calls are reset
+    """
+
+    def __init__(self) -> None:
+        self.notify: Callable[..., None] | None = None
+        self._tunnel = Tunnel(self._send)
+        self.hear = self._tunnel.hear
+        self._numbers = itertools.count()
+        self._servers: list[asyncio.Server] = []
+        self._addresses: dict[tuple[str, int, bool], Address] = {}
+
+    async def publish(self, node: str, port: int, at: int) -> None:
+        """Lead a port of localhost to one of a node, over the client's link. Raises ClusterError."""
+        for listener in bind_published(node, at):
+            await self._serve(listener, node, port, direct=False)
+
+    async def address(self, node: str, port: int, *, direct: bool) -> Address:
+        """Return an address that leads to a node's port. direct: past the client's link"""
+        if (key := (node, port, direct)) not in self._addresses:
+            listener = socket.create_server(("127.0.0.1", 0))
+            self._addresses[key] = Address(f"127.0.0.1:{listener.getsockname()[1]}")
+            await self._serve(listener, node, port, direct=direct)
+        return self._addresses[key]
+
+    def close(self) -> None:
+        self.notify = None
+        for server in self._servers:
+            server.close()
+        self._tunnel.close()
+
+    async def _serve(self, listener: socket.socket, node: str, port: int, *, direct: bool) -> None:
+        def dial() -> asyncio.Protocol:
+            end = self._tunnel.open(number := next(self._numbers))
+            if self.notify:
+                self.notify("dial", number=number, node=node, port=port, direct=direct)
+            else:
+                self.hear(number, "reset", "")
+            return end
+
+        self._servers.append(await asyncio.get_running_loop().create_server(dial, sock=listener))
+
+    def _send(self, number: int, event: Event, data: str) -> None:
+        if self.notify:
+            self.notify("tunnel", number=number, event=event, data=data)
