@@ -47,12 +47,22 @@ class Forwarding:
         self.hear = self._tunnel.hear
         self._numbers = itertools.count()
         self._servers: list[asyncio.Server] = []
+        self._published: dict[int, list[tuple[socket.socket, asyncio.Server]]] = {}
         self._addresses: dict[tuple[str, int, bool], Address] = {}
 
     async def publish(self, node: str, port: int, at: int) -> None:
         """Lead a port of localhost to one of a node, over the client's link. Raises ClusterError."""
         for listener in bind_published(node, at):
-            await self._serve(listener, node, port, direct=False)
+            server = await self._serve(listener, node, port, direct=False)
+            self._published.setdefault(at, []).append((listener, server))
+
+    def hand_over(self, at: int) -> list[socket.socket]:
+        """Stop accepting on a published port, and return its listeners, which the caller must close."""
+        listeners = []
+        for listener, server in self._published.pop(at, ()):
+            listeners.append(listener.dup())
+            server.close()
+        return listeners
 
     async def address(self, node: str, port: int, *, direct: bool) -> Address:
         """Return an address that leads to a node's port. direct: past the client's link"""
@@ -68,7 +78,7 @@ class Forwarding:
             server.close()
         self._tunnel.close()
 
-    async def _serve(self, listener: socket.socket, node: str, port: int, *, direct: bool) -> None:
+    async def _serve(self, listener: socket.socket, node: str, port: int, *, direct: bool) -> asyncio.Server:
         def dial() -> asyncio.Protocol:
             end = self._tunnel.open(number := next(self._numbers))
             if self.notify:
@@ -78,6 +88,7 @@ class Forwarding:
             return end
 
         self._servers.append(await asyncio.get_running_loop().create_server(dial, sock=listener))
+        return self._servers[-1]
 
     def _send(self, number: int, event: Event, data: str) -> None:
         if self.notify:

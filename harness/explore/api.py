@@ -20,7 +20,14 @@ from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.arguments import check_times, limits_of, links_of, local_system
+from crosswind.harness.explore.arguments import (
+    check_times,
+    limits_of,
+    links_of,
+    local_system,
+    network_of,
+    why_one_cluster,
+)
 from crosswind.harness.explore.disk.command import Command
 from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
 from crosswind.harness.explore.ending import reporting, search_within
@@ -148,11 +155,15 @@ def explore(
         run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = local_system(system), links_of(allow_gaps)
         job_count, why_one = count_jobs(jobs), _why_one_job(described, on_disk or is_race)
+        if on_disk and not Description.of(described).is_local:
+            raise PlanError(
+                "disk calls are explored only in local roles; for a Compose file, leave `check` out"
+            )
         if decrypt and on_disk:
             raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
         hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
-        new_app = partial(start, system, seed=seed, network=network, decrypt=decrypted)
+        new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
         runner = Runner(new_app, run, watch_s, late_s, recover_s)
         if isinstance(run, OrderedScenario):
             search = _of_races(runner, run, switches, budget_s, selects=not others and bool(only or skip))
@@ -195,8 +206,7 @@ def _why_one_job(system: Any, is_other_search: bool) -> str:
     """Return why the trials cannot run side by side, if they cannot."""
     if is_other_search:
         return "races and disk calls are explored by one job"
-    external = ", ".join(Description.of(system).external)
-    return f"all clusters would share the External server {external}" if external else ""
+    return why_one_cluster(system)
 
 
 def _at_exchanges(runner: Runner, depth: int, budget_s: float | None, jobs: int) -> _Search:

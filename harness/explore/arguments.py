@@ -9,6 +9,7 @@ from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.planning.network import PROXIES
 from crosswind.harness.scripted.clusters import system_of
 from crosswind.system.description import Description
 
@@ -45,5 +46,20 @@ def local_system(system: Any) -> Any:
     if isinstance(described, str) or not (
         Description.of(described).is_local or Description.of(described).way == "compose"
     ):
-        raise PlanError("explore needs local roles; for a server in a container, use crosswind.External")
+        raise PlanError(
+            "explore needs local roles or a Compose file; for a server that runs already, use crosswind.External"
+        )
     return described
+
+
+def network_of(system: Any, given: str | None) -> str | None:
+    """Return the network for `start`. A Compose file gets the proxies, even if its class names `nodes`."""
+    return PROXIES if Description.of(system).way == "compose" and given in (None, "auto") else given
+
+
+def why_one_cluster(system: Any) -> str:
+    """Return why no two clusters of a system can run at once; "" if they can."""
+    said = Description.of(system)
+    if said.way == "compose" and said.keep_ports:
+        return "only one cluster at a time can have the published ports"
+    return f"all clusters would share the External server {', '.join(said.external)}" if said.external else ""

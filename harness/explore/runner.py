@@ -23,6 +23,7 @@ from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import RECOVER_S, Message, Outcome, Point, Trial
 from crosswind.reports.secrets import Secrets
+from crosswind.system.description import Description
 
 # A system has recovered when it has sent nothing new for this long.
 CALM_S = 0.05
@@ -125,6 +126,10 @@ class Runner:
     @property
     def fresh(self) -> str:
         return "with a fresh key" if self._app.external else "on a fresh cluster"
+
+    @property
+    def is_in_containers(self) -> bool:
+        return not Description.of(self._app.system).is_local
 
     @property
     def roles(self) -> list[str]:

@@ -36,5 +36,7 @@ def note_strangers(runner: Runner, result: Exploration) -> None:
         remedy = f'make it one with crosswind.External("{address}"), and give {role} its {{placeholder}}'
         if address.startswith(("/", "@")):
             remedy = "make it one with crosswind.External, and reach it by TCP"
+        elif runner.is_in_containers:
+            remedy = "add a service in its place in a second Compose file, or allow this gap"
         said = f"{role} calls {address}, which is no role, so no fault reaches that link; {remedy}"
         result.note_gap(role, address, said)

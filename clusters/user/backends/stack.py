@@ -7,6 +7,7 @@ container and no sight of its processes, neither of which Docker Desktop gives.
 from __future__ import annotations
 
 import asyncio
+import socket
 import subprocess
 import time
 from collections import Counter
@@ -215,6 +216,10 @@ class StackCluster(SystemCluster):
             addresses = {key: at[port] for key, port in named.items() if port in ports}
             addresses |= {str(port): address for port, address in at.items()}
             book[name] = replace(book[name], listen=addresses, address=addresses)
+
+    async def hand_over(self, published: int) -> list[socket.socket]:
+        """Stop accepting on a published port, and return its listeners, which the caller must close."""
+        return self._forwarding.hand_over(published)
 
     def _hear(self, news: Facts) -> None:
         if "tunnel" in news:

@@ -15,7 +15,14 @@ from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike
 from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.arguments import check_times, limits_of, links_of, local_system
+from crosswind.harness.explore.arguments import (
+    check_times,
+    limits_of,
+    links_of,
+    local_system,
+    network_of,
+    why_one_cluster,
+)
 from crosswind.harness.explore.ending import reporting, search_within
 from crosswind.harness.explore.jobs import Jobs, count_jobs
 from crosswind.harness.explore.judgement.actions import Case, Rules
@@ -89,7 +96,7 @@ def explore_cases(
     seed, hide = seed_of_test() if seed is None else seed, Secrets(described).hide
     learn(described)
     runner = CaseRunner(
-        partial(start, system, seed=seed, network=network, decrypt=decrypted),
+        partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted),
         rules,
         trial if is_order else "",
     )
@@ -104,8 +111,13 @@ def explore_cases(
         runner, Jobs(runner), result, limits, selection, lambda it: hide(command(it)), faults is None,
         switches, budget_s or 60.0, pairs_s,
     )  # fmt: skip
-    if callable(cases) and job_count > 1:
-        print(f"jobs={jobs!r} has no effect: a recording fits only the cluster on which it was made")
+    why_one = (
+        "a recording fits only the cluster on which it was made"
+        if callable(cases)
+        else why_one_cluster(described)
+    )
+    if why_one and job_count > 1:
+        print(f"jobs={jobs!r} has no effect: {why_one}")
     with (
         reporting(result, lambda: summary(result)),
         closing(Progress(result, limits)) as progress,
@@ -113,7 +125,7 @@ def explore_cases(
         closing(runner),
     ):
         try:
-            run = partial(search.run, cases, sizes, 1 if trial or callable(cases) else job_count)
+            run = partial(search.run, cases, sizes, 1 if trial or why_one else job_count)
             search_within(limits, run, result, progress, runner)
         except StoreError as error:
             raise PlanError(str(error)) from None

@@ -332,7 +332,7 @@ def test_only_a_broken_connection_counts_as_a_client_error(error, expected):
         ({"faults": "partition"}, "there are: lose-request"),
         ({"faults": []}, "there are: lose-request"),
         ({"only": "("}, "regular expression"),
-        ({"system": type("InDocker", (), {"compose": "compose.yaml"})}, "needs local roles"),
+        ({"system": type("Running", (), {"nodes": {"a": "127.0.0.1:1"}})}, "needs local roles"),
         ({"repeats": 0}, "above 0"),
         ({"depth": 3}, "expected 1"),
         ({"allow_gaps": ["db"]}, "expected a link"),
