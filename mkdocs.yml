@@ -36,6 +36,9 @@ nav:
       - README.md
       - docs/alternatives.md
   - Applications:
+      - docs/no-test-code.md
+      - docs/app-toml.md
+      - docs/rules.md
       - docs/applications.md
       - docs/scripted-tests.md
       - docs/explore.md

@@ -37,6 +37,7 @@ FAILING_SWEEP = "sweep --mutant local-reads --seed 1 --seeds 200"
 WORK = {
     "run": [("--system=mydb.py --workload=register --nemesis=kill --time-limit=3 --seed=1", 0, "1 passed")],
     "hunt": [("--system=mydb.py --workload=register --nemesis=pause --time-limit=20s --seed=1", 0, "pause")],
+    "explore": [("app.toml pay --faults=lose-reply", 1, "twice")],
     "new": [("other.py", 0, "other.py")],
     "systems": [("redis", 0, "register")],
     "doctor": [("", 0, "FUSE")],
@@ -78,7 +79,7 @@ def sleeper():
 def test_every_command_does_real_work(command, failed, sleeper, tmp_path):
     shutil.copy(HISTORY, tmp_path)
     (tmp_path / "data").mkdir()
-    assert crosswind("new mydb.py", tmp_path)[0] == 0
+    assert crosswind("new mydb.py", tmp_path)[0] == crosswind("new app.toml", tmp_path)[0] == 0
     for arguments, expected, text in WORK[command]:
         code, said = crosswind(f"{command} {arguments.format(failed=failed, pid=sleeper.pid)}", tmp_path)
         assert code == expected and text in said and "Traceback" not in said, said

@@ -84,7 +84,7 @@ LAYERS = {
         "scripted": _ONE_RUN,
         "explore": (*_ONE_RUN, "scripted"),
         "hunt": (*_ONE_RUN, "search"),
-        "cli": (*_ONE_RUN, "search", "hunt", "plugin"),
+        "cli": (*_ONE_RUN, "search", "hunt", "plugin", "scripted", "explore"),
     },
 }
 # Entry points that users import.

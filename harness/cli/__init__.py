@@ -29,6 +29,8 @@ class Command:
     add: str = "add_arguments"
     run: str = "run"
     group: str = "test a system"
+    # Whether the words after `--` are kept apart from the other arguments, as the option `after_dashes`.
+    ends_with_command: bool = False
 
 
 COMMANDS = (
@@ -45,6 +47,15 @@ COMMANDS = (
         "Run a system with ever other workloads, faults, node counts and rates until a run fails. Exit codes:"
         " 0 nothing found, 1 findings, 2 most runs were unknown, 3 no run passed under faults.",
         "crosswind.harness.cli.hunt",
+    ),
+    Command(
+        "explore",
+        "find bugs in an application under faults and races, without test code",
+        "Run the commands of an app.toml, or the requests that a COMMAND sends to $URL, under faults and in races,"
+        " and judge them by the stores. Exit codes: 0 nothing new found, 1 findings, 2 unknown, 3 nothing was"
+        " changed or tried.",
+        "crosswind.harness.cli.explore",
+        ends_with_command=True,
     ),
     Command(
         "new",
@@ -162,7 +173,7 @@ def _run(words: list[str]) -> int:
     from crosswind.reports.stored.record import RecordError
 
     try:
-        options = _parser(words[0] if words else "").parse_args(words)
+        options = _options(words)
     except SystemExit as stop:  # argparse has printed the error
         return EXIT_BAD_INPUT if stop.code else 0
     try:
@@ -175,6 +186,20 @@ def _run(words: list[str]) -> int:
         return 1 if isinstance(error, AssertionError) else EXIT_BAD_INPUT  # 1: a violation that was not saved
     except BrokenPipeError:
         return 0
+
+
+def _options(words: list[str]) -> argparse.Namespace:
+    asked = words[0] if words else ""
+    parser = _parser(asked)
+    if not any(it.ends_with_command for it in COMMANDS if it.name == asked):
+        return parser.parse_args(words)
+    end = words.index("--") if "--" in words else len(words)
+    options, rest = parser.parse_known_args(words[:end])
+    if unknown := [it for it in rest if it.startswith("-")]:
+        parser.error(f"{unknown[0]}: no such flag; see `crosswind {asked} --help`")
+    options.names += rest  # argparse takes no name that follows a flag
+    options.after_dashes = words[end + 1 :] if end < len(words) else None
+    return options
 
 
 def _parser(asked: str) -> argparse.ArgumentParser:

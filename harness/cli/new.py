@@ -4,32 +4,61 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
+import shlex
+from collections.abc import Mapping
+from contextlib import ExitStack
 from pathlib import Path
 
 from crosswind import system
+from crosswind.harness.commands import pasteable
 from crosswind.harness.errors import PlanError
 
 EXAMPLE = Path(system.__file__).with_name("example.py")
+_APP = Path(__file__).parent.parent / "explore" / "appfile"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("file", type=Path, help="the file to write, such as mydb.py")
+    parser.add_argument(
+        "file",
+        type=Path,
+        help="the file to write: such as mydb.py for a database, or app.toml for an application",
+    )
 
 
 def run(options: argparse.Namespace) -> int:
     file: Path = options.file
+    if file.suffix == ".toml":
+        service = file.with_name(re.sub(r"\W", "_", file.stem) + "_service.py")
+        text = _read(_APP / "example.toml").replace("example_service.py", service.name)
+        _write({file: text.replace("example.toml", file.name), service: _read(_APP / "example_service.py")})
+        command = pasteable(shlex.join(["crosswind", "explore", str(file)]))
+        print(f"{file} and {service} are written. The service has a bug, which this finds:\n\n  {command}")
+        return 0
     if file.suffix != ".py":
         is_folder = file.name in ("", "..") or os.path.isdir(file)  # noqa: PTH112
         example = file / "mydb.py" if is_folder else file.with_suffix(".py")
-        raise PlanError(f"{file}: expected the name of a Python file, such as {example}")
-    text = EXAMPLE.read_text(encoding="utf-8").replace(EXAMPLE.name, str(file))
-    try:
-        with file.open("x", encoding="utf-8") as new:
-            new.write(text)
-    except FileExistsError:
-        raise PlanError(f"{file} exists already; give another name") from None
-    except OSError as error:
-        raise PlanError(f"{file}: {error.strerror}") from None
+        raise PlanError(f"{file}: expected the name of a Python file, such as {example}, or app.toml")
+    _write({file: _read(EXAMPLE).replace(EXAMPLE.name, str(file))})
     command = f"pytest --system={file} --workload=register --nemesis=partition,kill"
     print(f"{file} is written, and runs as it is:\n\n  {command}")
     return 0
+
+
+def _read(file: Path) -> str:
+    return file.read_text(encoding="utf-8")
+
+
+def _write(texts: Mapping[Path, str]) -> None:
+    """Write new files, all or none. Raises PlanError."""
+    with ExitStack() as undo:
+        for file, text in texts.items():
+            try:
+                with file.open("x", encoding="utf-8") as new:
+                    undo.callback(file.unlink)
+                    new.write(text)
+            except FileExistsError:
+                raise PlanError(f"{file} exists already; give another name") from None
+            except OSError as error:
+                raise PlanError(f"{file}: {error.strerror}") from None
+        undo.pop_all()

@@ -1,0 +1,125 @@
+"""`crosswind explore`: faults and races for the commands of an app.toml, or for recorded requests."""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+import signal
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from crosswind.checkers.cli import OptionError, duration_s
+from crosswind.harness.commands import pasteable
+from crosswind.harness.explore.appfile.file import read
+from crosswind.harness.explore.appfile.search import explore_file
+from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.scripted import AT_EXCHANGE
+
+# The flags on which a single trial depends, which a line that repeats it therefore keeps.
+_REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.usage = "crosswind explore FILE [NAME | NAME+NAME ...] [flags] [--record | -- COMMAND ...]"
+    parser.add_argument(
+        "file", type=Path, metavar="FILE", help="such as app.toml; `crosswind new app.toml` writes one"
+    )
+    parser.add_argument(
+        "names",
+        nargs="*",
+        metavar="NAME",
+        help="a command or a recorded request, which gets the faults; or two that race, such as pay+refund"
+        " (default: each under faults and against itself, and of a recording the pairs too)",
+    )
+    add = parser.add_argument_group("usual flags").add_argument
+    add("--record", action="store_true", help="record what you click in a browser, until you press Enter")
+    add(
+        "--faults",
+        metavar="NAMES",
+        help=f"all, or some of these with commas between: {', '.join(AT_EXCHANGE)}",
+    )
+    add(
+        "--time-limit",
+        dest="time_limit_s",
+        type=_time_s,
+        metavar="TIME",
+        help="end after this time, such as 5m",
+    )
+    add("-x", "--fail-fast", action="store_true", default=None, help="end at the first new finding")
+    add("--only", metavar="TEXT", help="try only the faults whose line has this text or regular expression")
+    add("--skip", metavar="TEXT", help="leave out the faults whose line has it")
+    add("--jobs", type=_jobs, metavar="N", help="how many clusters work at once, or auto (default 1)")
+    add(
+        "--known",
+        action="append",
+        default=[],
+        metavar="NAME",
+        help="a finding that does not fail; repeat the flag",
+    )
+    add = parser.add_argument_group("further flags").add_argument
+    add(
+        "--switches",
+        type=int,
+        metavar="N",
+        help="how often a race may stop a request that could go on (default 1)",
+    )
+    add(
+        "--budget",
+        dest="budget_s",
+        type=_time_s,
+        metavar="TIME",
+        help="for the orders of each race (default 60s)",
+    )
+    add("--repeats", type=int, metavar="N", help="how many exchanges of one name to try (default 10)")
+    add("--depth", type=int, choices=(1, 2), help="2 adds a second fault during the recovery from the first")
+    add(
+        "--allow-gaps",
+        nargs="?",
+        const=True,
+        metavar="LINKS",
+        help="pass although some traffic could not be hit: anywhere, or on links such as 'api -> db'",
+    )
+    add("--decrypt", metavar="LINKS", help="end TLS at the proxy on links such as 'api -> db'")
+    add("--network", choices=("proxies", "hosts"), help="what is between the roles (default proxies)")
+    add(
+        "--seed", type=int, metavar="N", help="decides what a fault leaves open (default: drawn, and printed)"
+    )
+
+
+def run(flags: argparse.Namespace) -> int:
+    """Return the exit code of the verdict. Raises OptionError, PlanError or ClusterError."""
+    command: list[str] | None = flags.after_dashes
+    if command is not None and (flags.record or not command):
+        raise OptionError(
+            "give either --record, or after `--` the command to record, such as: -- npm run e2e"
+        )
+    file = read(flags.file)
+    file = replace(file, rules=replace(file.rules, known=[*file.rules.known, *flags.known]))
+    own = ("act", "file", "names", "record", "known", "after_dashes")
+    options: dict[str, Any] = {
+        name: it for name, it in vars(flags).items() if name not in own and it is not None
+    }
+
+    def repeat(case: Case) -> str:
+        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options]
+        source = ["--", *command] if command else ["--record"] if flags.record else []
+        return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.name, *kept, *source]))
+
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        return explore_file(file, flags.names, [] if flags.record else command, repeat, options)
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _time_s(text: str) -> float:
+    if not (seconds := duration_s(text)):
+        raise argparse.ArgumentTypeError(f"{text!r}; expected a time above 0, such as 90s or 5m")
+    return seconds
+
+
+def _jobs(text: str) -> int | str:
+    if text != "auto" and not (text.isdecimal() and int(text)):
+        raise argparse.ArgumentTypeError(f"{text!r}; expected a whole number from 1, or auto")
+    return text if text == "auto" else int(text)

@@ -1,0 +1,299 @@
+"""Reads an app.toml. `roles` and `entries` say what the system is, `commands` and `rules` what to run on it."""
+
+from __future__ import annotations
+
+import codecs
+import re
+import tomllib
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.user.layout import RESERVED
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.judgement.actions import Rules
+
+STORES = ("postgres", "mysql", "redis", "stub")
+MOST_BYTES = 1_000_000
+LOAD_A_DUMP = (
+    "Crosswind resets the stores before each trial, so it uses only those that it has started. To use your data,"
+    ' load a dump: roles.db = { store = "postgres", dump = "dump.sql" }'
+)
+# A role's name becomes a variable, so these would replace one that the commands need.
+_TAKEN = (*RESERVED, "host", "port", "url", "path", "home", "user", "shell", "pwd", "ifs", "lang", "env")
+_NAME = re.compile(r"[A-Za-z][\w-]{0,40}", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class StoreRole:
+    """A store that Crosswind starts. dump: is loaded into `database` before the next role starts"""
+
+    store: str
+    dump: Path | None = None
+    database: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ServiceRole:
+    """A program of the user. Without a port it is a worker."""
+
+    run: str
+    port: int | None = None
+    setup: str = ""
+    ready: str | None = None
+    env: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AppFile:
+    """The content of an app.toml.
+
+    entries: {a role whose requests are recorded: the recorder's port, or 0 for any}. $URL leads to the first
+    rules:   all but `prepare`, which needs the running system
+    """
+
+    path: Path
+    roles: Mapping[str, StoreRole | ServiceRole]
+    entries: Mapping[str, int]
+    start_s: float
+    prepare: str
+    commands: Mapping[str, str]
+    rules: Rules
+    allow_gaps: bool | str | Sequence[str]
+
+    @property
+    def here(self) -> Path:
+        return self.path.absolute().parent
+
+    @property
+    def services(self) -> dict[str, ServiceRole]:
+        return {name: it for name, it in self.roles.items() if isinstance(it, ServiceRole)}
+
+    @property
+    def stores(self) -> dict[str, StoreRole]:
+        return {name: it for name, it in self.roles.items() if isinstance(it, StoreRole)}
+
+    def scripts(self) -> dict[str, str]:
+        """Return {key: text} of the shell commands that run outside the roles."""
+        return {"prepare": self.prepare} | {f"commands.{name}": it for name, it in self.commands.items()}
+
+    def settings(self) -> Iterator[tuple[str, str]]:
+        """Yield the key and the text of all that the services are started with."""
+        for name, it in self.services.items():
+            texts = {"run": it.run, "setup": it.setup} | {f"env.{key}": text for key, text in it.env.items()}
+            yield from ((f"roles.{name}.{key}", text) for key, text in texts.items())
+
+
+def variable(role: str) -> str:
+    """Return the name of the variable that holds a role's address."""
+    return role.upper().replace("-", "_")
+
+
+def _is_text(value: object) -> bool:
+    return isinstance(value, str) and bool(value.strip()) and "\0" not in value
+
+
+def _is_texts(value: object) -> bool:
+    return all(map(_is_text, _listed(value)))
+
+
+def _is_seconds(value: Any) -> bool:
+    return type(value) in (int, float) and 0 < value <= 86_400
+
+
+def _is_port(value: object) -> bool:
+    return type(value) is int and 0 < value < 2**16
+
+
+def _is_table(value: object) -> bool:
+    return isinstance(value, dict)
+
+
+# {key: (whether a value fits, what is expected)}
+_Keys = Mapping[str, tuple[Callable[[Any], object], str]]
+_SECONDS = (_is_seconds, "a number of seconds above 0, such as 0.5")
+_PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
+_SHELL = (_is_text, "a shell command in quotes")
+KEYS: _Keys = {
+    "roles": (_is_table, 'lines such as roles.db = "postgres"'),
+    "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
+    "prepare": (lambda it: it == "" or _is_text(it), _SHELL[1]),
+    "known": (_is_texts, "a list of the names of findings"),
+    "allow_gaps": (lambda it: type(it) is bool or _is_texts(it), 'true, or a list such as ["api -> db"]'),
+    "ignore": (_is_texts, 'a regular expression or a list of them, such as "^audit_log$"'),
+    "cache": (_is_texts, 'a regular expression or a list of them, such as "^redis:"'),
+    "restart": (_is_texts, 'a list of roles, such as ["api"]'),
+    "quiet_s": _SECONDS,
+    "within_s": _SECONDS,
+    "timeout_s": _SECONDS,
+    "start_s": _SECONDS,
+    "entry": (_is_text, 'the name of a role, such as "api"'),
+    "front": _PORT,
+}
+SERVICE_KEYS: _Keys = {
+    "run": _SHELL,
+    "port": _PORT,
+    "setup": _SHELL,
+    "ready": (_is_text, 'a text that its output shows once it serves, such as "listening"'),
+    "env": (_is_table, 'a table, such as { DATABASE_URL = "$DB_URL" }'),
+}
+STORE_KEYS: _Keys = {
+    "store": (lambda it: it in STORES, "one of " + ", ".join(f'"{it}"' for it in STORES)),
+    "dump": (_is_text, 'the path of a file, such as "dump.sql"'),
+    "database": (lambda it: _is_text(it) and _NAME.fullmatch(it), 'a name, such as "shop"'),
+}
+
+
+def read(path: Path) -> AppFile:
+    """Read and check a file. Raises PlanError with one line, which names the key."""
+    try:
+        return _app_file(path, _table(path))
+    except PlanError as error:
+        raise PlanError(f"{path}: {error}") from None
+
+
+def _table(path: Path) -> dict[str, Any]:
+    try:
+        with path.open("rb") as file:
+            data = file.read(MOST_BYTES + 1)
+        if len(data) > MOST_BYTES:
+            raise PlanError(f"expected a TOML file of at most {MOST_BYTES:,} bytes")
+        is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        text = re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_wide else "utf-8-sig"))
+        return tomllib.loads(text)
+    except OSError as error:
+        raise PlanError(f"{error.strerror}; `crosswind new app.toml` writes an example") from None
+    except UnicodeError:
+        raise PlanError("this is no text in UTF-8; save it in that encoding") from None
+    except RecursionError:
+        raise PlanError("its values are nested too deeply; expected keys such as roles.db") from None
+    except tomllib.TOMLDecodeError as error:
+        is_twice = re.search("overwrite|twice|redefine|mutate", str(error))
+        remedy = "write key = \"text\" with plain quotes, or '''text''' if it has quotes or backslashes"
+        raise PlanError(f"{error}; {'give each key once' if is_twice else remedy}") from None
+
+
+def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
+    _check("", table, KEYS)
+    if not table.get("roles"):
+        raise PlanError(f"roles: missing; expected {KEYS['roles'][1]}")
+    roles = {name: _role(name, it, path.parent) for name, it in table["roles"].items()}
+    if len({*map(variable, roles)}) < len(roles):
+        raise PlanError("roles: two names differ only in case, or in - and _; rename one")
+    if not any(isinstance(it, StoreRole) for it in roles.values()):
+        raise PlanError('roles: none is a store, so nothing could be judged; add roles.db = "postgres"')
+    for name, command in table.get("commands", {}).items():
+        # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
+        if name in KEYS:
+            raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
+        if not re.fullmatch(r"\w[\w-]{0,60}", name):
+            raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
+        _check("commands.", {name: command}, {name: _SHELL})
+    services = {name: it for name, it in roles.items() if isinstance(it, ServiceRole)}
+    served = [name for name, it in services.items() if it.port]
+    _expect_roles("restart", _listed(table.get("restart", [])), services, "run")
+    _expect_roles("entry", _listed(table.get("entry", [])), served, "port")
+    entry = table.get("entry") or ("api" if "api" in served else next(reversed(served), None))
+    lists = {key: _listed(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")}
+    for key, pattern in [(name, it) for name in ("ignore", "cache") for it in lists[name]]:
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            raise PlanError(
+                f"{key}: {pattern!r:.60} has an error ({error}); expected {KEYS[key][1]}"
+            ) from None
+    times = {key: table[key] for key in ("quiet_s", "within_s", "timeout_s") if key in table}
+    options: dict[str, Any] = lists | times
+    return AppFile(
+        path=path,
+        roles=roles,
+        entries={entry: table.get("front", 0)} if entry else {},
+        start_s=table.get("start_s", 300),
+        prepare=table.get("prepare", ""),
+        commands=table.get("commands", {}),
+        rules=Rules(**options),
+        allow_gaps=table.get("allow_gaps", False),
+    )
+
+
+def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
+    key = f"roles.{name}"
+    if name in KEYS and not _is_table(said) and said not in STORES:
+        raise PlanError(f"{key}: {_misplaced(name)}")
+    if not _NAME.fullmatch(name) or name.lower() in _TAKEN:
+        raise PlanError(
+            f"roles.{name!r}: choose a name of letters, digits, - and _, but not {', '.join(_TAKEN)}"
+        )
+    table = said if isinstance(said, dict) else {"store": said}
+    is_address = re.search(r"://|:\d|^external$", str(table.get("store")), re.IGNORECASE)
+    if is_address or (table.keys() & {"external", "url", "host", "address"} and "run" not in table):
+        raise PlanError(f"{key}: this names a server that runs already. {LOAD_A_DUMP}")
+    if not isinstance(said, dict) and said not in STORES:
+        raise PlanError(
+            f"{key}: expected {STORE_KEYS['store'][1]}, or a service such as"
+            f' {{ port = 8000, run = "node server.js" }}{_meant(str(said).lower(), STORES)}'
+        )
+    if table.keys() & STORE_KEYS.keys() and "run" not in table:
+        return _store(key, table, folder)
+    _check(f"{key}.", table, SERVICE_KEYS)
+    if "run" not in table:
+        raise PlanError(
+            f'{key}.run: missing; give the command that starts it, such as run = "node server.js"'
+        )
+    env = {}
+    for setting, value in table.get("env", {}).items():
+        if (
+            not re.fullmatch(r"[^=\0]+", setting)
+            or not isinstance(value, str | int | float)
+            or "\0" in str(value)
+        ):
+            raise PlanError(f"{key}.env.{setting}: expected a variable's name, and a text in quotes")
+        env[setting] = str(value)
+    return ServiceRole(**table | {"env": env})
+
+
+def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
+    _check(f"{key}.", table, STORE_KEYS)
+    if "store" not in table:
+        raise PlanError(f"{key}.store: missing; expected {STORE_KEYS['store'][1]}")
+    if table["store"] not in ("postgres", "mysql") and len(table) > 1:
+        raise PlanError(f"{key}: only postgres and mysql have a dump or a database; fill it with `prepare`")
+    dump = (folder / table["dump"]).absolute() if "dump" in table else None
+    if dump and not dump.is_file():
+        raise PlanError(f"{key}.dump: there is no file {dump}; write one with pg_dump or mysqldump")
+    return StoreRole(table["store"], dump, table.get("database", ""))
+
+
+def _check(prefix: str, table: Mapping[str, object], keys: _Keys) -> None:
+    """Raise PlanError at the first key that is unknown, or whose value does not fit. Values may be secret."""
+    for key, value in table.items():
+        if key not in keys:
+            where = prefix + (key if key.isprintable() else repr(key))
+            if key in KEYS:
+                raise PlanError(f"{where}: {_misplaced(key)}")
+            raise PlanError(f"{where}: no such key; there are: {', '.join(keys)}{_meant(key.lower(), keys)}")
+        fits, expected = keys[key]
+        if not fits(value):
+            raise PlanError(f"{prefix}{key}: expected {expected}")
+
+
+def _expect_roles(key: str, names: Collection[str], roles: Collection[str], having: str) -> None:
+    for name in names:
+        if name not in roles:
+            raise PlanError(
+                f"{key}: {name!r} is no role with `{having}`; there are: {', '.join(roles) or 'none'}"
+            )
+
+
+def _misplaced(key: str) -> str:
+    return f"`{key}` is a key of the whole file; move it above the first [heading]"
+
+
+def _meant(word: str, words: Collection[str]) -> str:
+    return "".join(f"; did you mean {it}?" for it in get_close_matches(word, words, n=1))
+
+
+def _listed(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else [value]

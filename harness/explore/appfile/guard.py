@@ -1,0 +1,93 @@
+"""Keeps an application away from the developer's own servers, where each trial would repeat its writes."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from collections.abc import Mapping
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.file import LOAD_A_DUMP, AppFile, variable
+from crosswind.harness.scripted import App
+
+# PostgreSQL's clients prefer these to a host that they are given. Some refuse them even if they are empty.
+UNSET = "unset PGHOSTADDR PGSERVICE PGSERVICEFILE"
+_URL = re.compile(
+    r"\b(?P<scheme>(?:jdbc:)?(?P<kind>postgres|postgis|mysql|mariadb|redis|mongodb|amqp)[\w+]*)://"
+    r"(?:[^\s/]*@)?(?P<host>[^\s/?]*)"
+)
+_KINDS = {"postgis": "postgres", "mariadb": "mysql"}
+_OF_A_STORE = re.compile(r":(543[2-9]|6432|330[67]|6379|6380|27017|5672)$|PGSQL|mysql|mariadb|redis")
+# Applications load these files by themselves, but a variable of the environment wins over them.
+_ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local")
+
+
+def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
+    """Raise PlanError if the file spells out the address of a store or a service. more: further scripts"""
+    scripts = file.scripts() | dict(more)
+    for key, text in (*file.settings(), *scripts.items()):
+        for url in _URL.finditer(text):
+            if url["host"].strip("\"'") and not re.search(r"[${]", url["host"]):
+                role = _role_for(file, url["kind"]) or "db"
+                raise PlanError(
+                    f"{file.path}: {key}: its {url['kind']} address leads past the roles; write"
+                    f" ${variable(role)}_URL, or ${variable(role)} for host and port. {LOAD_A_DUMP}"
+                )
+    for key, text in scripts.items():
+        for name, role in file.services.items():
+            found = re.search(rf"(localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\]):{role.port}\b", text)
+            if found and role.port not in file.entries.values():
+                raise PlanError(
+                    f"{file.path}: {key}: {found[0]} is not the copy of {name} that Crosswind starts, and may be"
+                    f" your own; write ${variable(name)}"
+                )
+
+
+def inherited_urls(file: AppFile) -> dict[str, str]:
+    """Return new values for the variables, of our environment and of .env, that hold the URL of a store.
+
+    Each leads to the first role of its kind instead, or is empty if there is none.
+    """
+    settings: dict[str, str] = {}
+    for name in _ENV_FILES:
+        with contextlib.suppress(OSError):
+            text = (file.here / name).read_text("utf-8-sig", "replace")
+            settings |= re.findall(r"(?m)^[ \t]*(?:export +)?(\w+) *= *[\"']?(\S*)", text)
+    replaced = {}
+    for name, value in (*settings.items(), *os.environ.items()):
+        if url := _URL.match(value):
+            role = _role_for(file, url["kind"])
+            replaced[name] = store_url(file, role, url["scheme"]) if role else ""
+    return replaced
+
+
+def store_url(file: AppFile, name: str, scheme: str = "") -> str:
+    """Return the URL of a role that is a store, with its address as a variable."""
+    role, address = file.stores[name], f"${variable(name)}"
+    usual, user, database = {
+        "postgres": ("postgresql", "postgres", role.database or "postgres"),
+        "mysql": ("mysql", "root", role.database or "test"),
+        "redis": ("redis", "", ""),
+        "stub": ("http", "", ""),
+    }[role.store]
+    scheme = scheme.replace("rediss", "redis") or usual
+    if not user:
+        return f"{scheme}://{address}"
+    if scheme.startswith("jdbc:"):
+        return f"{scheme}://{address}/{database}?user={user}"
+    return f"{scheme}://{user}@{address}/{database}"
+
+
+def check_calls(app: App) -> None:
+    """Raise PlanError if a role was seen to call a store that is no role. Its settings may be in any file."""
+    for node, address in app.strangers(closely=True):
+        if _OF_A_STORE.search(address):
+            raise PlanError(
+                f"{node} calls {address}, which is no role and may be your own database; give it the address of"
+                f' a role, as in env = {{ DATABASE_URL = "$DB_URL" }}. {LOAD_A_DUMP}'
+            )
+
+
+def _role_for(file: AppFile, kind: str) -> str:
+    return next((name for name, it in file.stores.items() if it.store == _KINDS.get(kind, kind)), "")

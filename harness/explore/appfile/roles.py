@@ -1,0 +1,196 @@
+"""Makes the system that an app.toml describes, and the variables by which its programs find each other."""
+
+from __future__ import annotations
+
+import re
+import socket
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import psutil
+
+from crosswind.clusters.errors import ClusterError
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, variable
+from crosswind.harness.explore.appfile.guard import UNSET, inherited_urls, store_url
+from crosswind.system.interface import Address, Node, Start
+from crosswind.system.program import Program
+from crosswind.system.servers import MySQL, Postgres, Redis, Stub
+
+# The developer's own servers often have the usual ports on all addresses.
+_POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _STUB_PORT = 15432, 13306, 16379, 18099
+
+
+def system(file: AppFile, url: str = "") -> object:
+    """Return what `crosswind.start` takes. url: the recorder's. Raises PlanError."""
+    roles = {
+        name: _store(name, role, file.here)
+        if isinstance(role, StoreRole)
+        else _Service(file, name, role, url)
+        for name, role in file.roles.items()
+    }
+    # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
+    harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
+    return SimpleNamespace(roles=roles, start_s=file.start_s, harmless=harmless)
+
+
+def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
+    """Return the variables of roles and commands. url: the recorder's, if there is one"""
+    env = {"HERE": str(file.here), "PYTHON": sys.executable}
+    env |= {variable(name): str(address) for name, address in addresses.items()}
+    for entry in [*file.entries][:1]:
+        env["URL"] = url or f"http://{addresses[entry]}"
+    for name, role in reversed(file.stores.items()):
+        host, port, prefix = addresses[name].host, str(addresses[name].port), variable(name)
+        of_store = {f"{prefix}_HOST": host, f"{prefix}_PORT": port}
+        of_store[f"{prefix}_URL"] = expand(store_url(file, name), env)
+        # A client that is given no address reads these, and would otherwise call the developer's server.
+        if role.store == "postgres":
+            of_store |= {"PGHOST": host, "PGPORT": port, "PGUSER": "postgres", "PGSSLMODE": "disable"}
+            of_store["PGDATABASE"] = role.database or "postgres"
+        elif role.store == "mysql":
+            of_store |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": ""}
+        env |= of_store
+    return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
+
+
+def expand(text: str, env: Mapping[str, str]) -> str:
+    """Fill in $NAME and ${NAME} for these variables. Any other $ stays, since it may be part of a password."""
+    return re.sub(r"\$(\w+)|\$\{(\w+)\}", lambda it: env.get(it[1] or it[2], it[0]), text)
+
+
+class _Service(Program):
+    """A program of the user, which a shell runs in the file's folder."""
+
+    def __init__(self, file: AppFile, name: str, role: ServiceRole, url: str) -> None:
+        shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
+        # With `exec`, signals reach the program. But it takes neither a list of commands nor variables in front.
+        is_simple = not re.search(r"[;&|\n(]|^\s*\w+=|^\s*exec\b", role.run.strip())
+        super().__init__(
+            [*shell, f"exec {role.run.strip()}" if is_simple else role.run],
+            setup=[*shell, role.setup] if role.setup else (),
+            port=role.port,
+            env=role.env,
+            ready=role.ready or (self._accepts if role.port else None),
+            restart=True,
+        )
+        self.here, self._file, self._url = file.here, file, url
+        if role.port:
+            _expect_free(f"{file.path}: roles.{name}.port", role.port)
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        addresses = {it.role: next(iter(it.address.values())) for it in nodes if it.address}
+        env = variables(self._file, addresses, self._url)
+        for address in node.listen.values():
+            env |= {"HOST": address.host, "PORT": str(address.port)}
+        start = super().start(node, nodes)
+        return replace(start, env=env | {name: expand(str(text), env) for name, text in start.env.items()})
+
+    def _accepts(self, node: Node) -> bool:
+        """Tell whether the port accepts. Raises ClusterError at once if the program has taken it on localhost."""
+        try:
+            socket.create_connection((node.host, node.port), 1).close()
+        except ConnectionRefusedError:
+            program = psutil.Process(node.pid)
+            for process in (program, *program.children(recursive=True)):
+                for it in process.net_connections() if hasattr(process, "net_connections") else ():
+                    if it.status == psutil.CONN_LISTEN and it.laddr in (
+                        ("127.0.0.1", node.port),
+                        ("::1", node.port),
+                    ):
+                        raise ClusterError(
+                            f"roles.{node.role}.run: it listens only on localhost, where no proxy can stand in"
+                            " front of it; make it listen on $HOST:$PORT, as with --host $HOST --port $PORT"
+                        ) from None
+            return False
+        return True
+
+
+def _expect_free(key: str, port: int) -> None:
+    """Raise PlanError if a program has the port on all addresses, as a development server often does."""
+    try:
+        socket.create_server(("127.77.0.254", port)).close()
+    except PermissionError:
+        raise PlanError(f"{key}: only root may listen on port {port}; choose one from 1024") from None
+    except OSError:
+        raise PlanError(
+            f"{key}: another program has port {port}. Crosswind starts a copy of its own; stop that program,"
+            " or choose another port"
+        ) from None
+
+
+def _store(name: str, role: StoreRole, here: Path) -> object:
+    if role.store == "postgres":
+        return _Postgres(name, role)
+    if role.store == "mysql":
+        return _MySQL(name, role)
+    return Redis(port=_REDIS_PORT) if role.store == "redis" else Stub(files=here, port=_STUB_PORT)
+
+
+class _Postgres(Postgres):
+    def __init__(self, name: str, role: StoreRole) -> None:
+        super().__init__(port=_POSTGRES_PORT, fsync="off")
+        self._name, self._role = name, role
+
+    def prepare(self, nodes: Sequence[Node]) -> None:
+        """Create the database, and load the dump."""
+        node = next(it for it in nodes if it.role == self._name)
+        at, tools = node.listen["sql"], self._initdb.parent
+        server = f"postgresql://postgres@{at}/{{}}?sslmode=disable".format
+        database, dump = self._role.database or "postgres", self._role.dump
+        if database != "postgres":
+            _load(
+                self._name, [tools / "psql", "-X", server("postgres"), "-c", f'CREATE DATABASE "{database}"']
+            )
+        if dump:
+            with dump.open("rb") as file:
+                is_archive = file.read(5) == b"PGDMP"
+            restore = [tools / "pg_restore", "--no-owner", "--no-acl", "-d", server(database)]
+            _load(self._name, restore if is_archive else [tools / "psql", "-Xq", server(database)], dump)
+
+
+class _MySQL(MySQL):
+    def __init__(self, name: str, role: StoreRole) -> None:
+        super().__init__(port=_MYSQL_PORT, database=role.database or "test")
+        self._name, self._dump = name, role.dump
+
+    def prepare(self, nodes: Sequence[Node]) -> None:
+        """Load the dump."""
+        if self._dump:
+            at = next(it for it in nodes if it.role == self._name).listen["sql"]
+            options = (
+                "--no-defaults",
+                "--protocol=tcp",
+                f"-h{at.host}",
+                f"-P{at.port}",
+                "-uroot",
+                "--password=",
+            )
+            _load(self._name, ["mysql", *options, self.database], self._dump)
+
+
+def _load(name: str, command: Sequence[object], dump: Path | None = None) -> None:
+    """Run a database's client on a dump. Raises ClusterError."""
+    unpack = "gunzip -c" if dump and dump.suffix == ".gz" else "cat"
+    script = f'set -o pipefail; {UNSET}; {unpack} <"$0" | LC_ALL=C "$@" >/dev/null'
+    done = subprocess.run(
+        ["bash", "-c", script, dump or "/dev/null", *map(str, command)],
+        capture_output=True,
+        text=True,
+        errors="replace",
+        check=False,
+    )
+    lines = done.stderr.strip().splitlines()
+    # The dump's owners do not exist here, and the superuser needs no grants.
+    errors = [
+        it for it in lines if "ERROR" in it and not re.search(r'role ".*" (does not|already) exist', it)
+    ]
+    if errors or done.returncode:
+        said = (errors or lines or [f"exit code {done.returncode}"])[0]
+        raise ClusterError(
+            f"roles.{name}.dump cannot be loaded: {said:.300}; write it with pg_dump or mysqldump"
+        )

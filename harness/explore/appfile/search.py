@@ -1,0 +1,187 @@
+"""Explores an app.toml: its commands, or the requests of a recording."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import shutil
+import socket
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from crosswind.checkers.words import count
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile import guard, roles, shell
+from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
+from crosswind.harness.explore.appfile.file import AppFile, variable
+from crosswind.harness.explore.appfile.recorder import Recorder, Write
+from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.state import Stores
+from crosswind.harness.scripted import App
+from crosswind.reports.account import Account, Effect
+from crosswind.reports.exploration.result import BLIND_SPOTS
+from crosswind.reports.secrets import learn_settings
+
+# How long the stores must stay the same after a recorded request, without workers and with them. A worker
+# may poll once a second.
+QUIET_S, WORKER_QUIET_S = 0.05, 1.3
+
+
+def explore_file(
+    file: AppFile,
+    names: Sequence[str],
+    recorded: Sequence[str] | None,
+    repeat: Callable[[Case], str],
+    options: Mapping[str, Any],
+) -> int:
+    """Explore a file, and return the exit code. Raises PlanError or ClusterError.
+
+    names:    of the cases to explore, such as "pay" or "pay+refund"; by default all
+    recorded: the command whose requests are explored; if it is empty, a person sends them. None: the file's commands
+    options:  those of `explore_cases`
+    """
+    learn_settings(file.scripts())
+    guard.check_texts(file, {"the command after --": " ".join(recorded or ())})
+    commands = shell.Shell(file)
+    rules = replace(file.rules, prepare=commands.prepare)
+    with contextlib.ExitStack() as stack:
+        cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
+        if recorded is None:
+            cases, url = _of_commands(file, commands, names), ""
+        else:
+            session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
+            cases, url = session.cases, session.url
+        system, options = roles.system(file, url), {"allow_gaps": file.allow_gaps, **options}
+        for name, value in guard.inherited_urls(file).items():
+            print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
+        return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options).exit_code
+
+
+def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:
+    if not file.commands:
+        raise PlanError(
+            f'{file.path}: commands: missing; add one, such as commands.pay = "curl -X POST $URL/pay", or record'
+            " requests with `-- COMMAND` or --record"
+        )
+    actions = {name: commands.action(name) for name in file.commands}
+    names = [*dict.fromkeys(names)] or [it for name in actions for it in (name, f"{name}+{name}")]
+    for name in names:
+        if name.count("+") > 1 or not {*name.split("+")} <= actions.keys():
+            raise PlanError(
+                f"{name}: expected a command of {file.path}, or two with + between them; there are:"
+                f" {', '.join(actions)}. A command that is to be recorded follows `--`"
+            )
+    return [Case(tuple(actions[it] for it in name.split("+"))) for name in names]
+
+
+def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
+    """Yield the recorder's socket for each role. The roles get its address, so it listens before they start."""
+    if not file.entries:
+        raise PlanError(
+            f"{file.path}: roles: no service has a port, so there is nothing to record; give it one"
+        )
+    for role, port in file.entries.items():
+        try:
+            yield role, stack.enter_context(socket.create_server(("127.0.0.1", port)))
+        except OSError:
+            raise PlanError(
+                f"{file.path}: front: the recorder cannot have port {port}; stop the program that has it, or choose"
+                " another"
+            ) from None
+
+
+class _Session:
+    """One recording, from the start of its command to its cases."""
+
+    def __init__(
+        self,
+        file: AppFile,
+        commands: shell.Shell,
+        command: Sequence[str],
+        listeners: Mapping[str, socket.socket],
+        names: Sequence[str],
+    ) -> None:
+        self._file, self._commands, self._listeners, self._names = file, commands, listeners, names
+        self._addresses = {
+            variable(role): "{}:{}".format(*it.getsockname()) for role, it in listeners.items()
+        }
+        self.url = f"http://{next(iter(self._addresses.values()))}"
+        self._command = command
+        if command and not self._is_script and "$" not in command[0] and not shutil.which(command[0]):
+            raise PlanError(
+                f"{command[0]}: no such program; after `--`, give the command that sends requests to $URL"
+            )
+
+    @property
+    def _is_script(self) -> bool:
+        return len(self._command) == 1 and shlex.quote(self._command[0]) != self._command[0]
+
+    def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
+        rules, has_workers = self._file.rules, any(not it.port for it in self._file.services.values())
+        quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
+
+        def tell(write: Write) -> None:
+            if not self._command:
+                print(
+                    f"  recorded {write.request.name()}: {', '.join(sorted({it.table for it in write.changes}))}",
+                    flush=True,
+                )
+
+        with Recorder(app, stores, self._listeners, quiet_s, rules.timeout_s, tell).recording() as recording:
+            code = self._run(app) if self._command else self._wait()
+        guard.check_calls(app)
+        print(
+            f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
+        )
+        statuses = {status for _, status in recording.unchanged}
+        if code:
+            problem = (
+                f"it exited with {code}, so the recording may lack requests; make it pass without faults"
+            )
+        elif not recording.seen:
+            problem = (
+                "no request arrived; send them to $URL, and put single quotes around it on the command line"
+            )
+        elif not recording.writes:
+            problem = "no request changed the stores; check that the application uses the roles, and that you log in"
+        else:
+            problem = ""
+        if problem:
+            if statuses & {"400", "403", "419", "421", "422"}:
+                problem += (
+                    ". If the application checks the host or the origin, give it $URL as its own address"
+                )
+            account.leave_out(BLIND_SPOTS, "the recording", problem, Effect.UNKNOWN)
+        chooser = Chooser(recording, app, stores, rules, quiet_s, account)
+        cases = chooser.cases(self._names)
+        for it in account:
+            if it.unit == REQUESTS and not it.is_gap:  # the summary has the gaps
+                print(f"  {it.case}{f' ({it.size} times)' if it.size > 1 else ''}: {it.reason}")
+        for name in {part for it in self._names for part in it.split("+")} - {*chooser.names}:
+            raise PlanError(
+                f"{name}: no such request was recorded; there are: {', '.join(chooser.names) or 'none'}"
+            )
+        return cases
+
+    def _run(self, app: App) -> int | None:
+        env = self._commands.variables(app) | self._addresses | {"URL": self.url}
+        env["FILES"] = str(self._commands.directory(app))
+        words = (
+            ["bash", "-ec", *self._command]
+            if self._is_script
+            else [roles.expand(it, env) for it in self._command]
+        )
+        print(f"recording what the command sends to $URL, which is {self.url}", flush=True)
+        return shell.run(words, env, Path.cwd())
+
+    def _wait(self) -> int:
+        print(f"Open {self.url} and use the application. Press Enter here when you are done.", flush=True)
+        if not sys.stdin or not sys.stdin.readline():
+            raise PlanError(
+                "--record needs a terminal, in which Enter ends it; record a command with `-- COMMAND`"
+            )
+        return 0

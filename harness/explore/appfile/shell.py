@@ -1,0 +1,154 @@
+"""Runs the shell commands of an app.toml: `prepare`, the actions, and the command that is recorded."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO
+
+from crosswind.clusters.machine import process_tree
+from crosswind.clusters.machine.environment import inherited_environment
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.file import AppFile
+from crosswind.harness.explore.appfile.guard import UNSET, check_calls
+from crosswind.harness.explore.appfile.roles import variables
+from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, folder
+from crosswind.harness.scripted import App
+
+MOST_OUTPUT_BYTES = 1_000_000
+# Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
+_COPIED_BYTES = 64 * 1024
+# The first process waits on a pipe from Crosswind. However Crosswind ends, that pipe closes, and the group ends too.
+_GUARDED = f'(read -r _ <&"$0"; kill -KILL 0) >/dev/null 2>&1 & {UNSET}; exec "$@"'
+
+
+def run(
+    command: Sequence[str],
+    env: Mapping[str, str],
+    directory: Path,
+    timeout_s: float | None = None,
+    output: tuple[IO[bytes], IO[bytes]] | None = None,
+) -> int | None:
+    """Run a command, and end all that it has started. Return its exit code, or None if its time was up.
+
+    output: the files for stdout and stderr. Without them, it has our terminal
+    """
+    theirs, ours = os.pipe()
+    try:
+        process = subprocess.Popen(
+            ["bash", "-c", _GUARDED, str(theirs), *command],
+            env={**inherited_environment(), **env},
+            cwd=directory,
+            stdin=subprocess.DEVNULL if output else None,
+            stdout=output and output[0],
+            stderr=output and output[1],
+            pass_fds=[theirs],
+            start_new_session=True,
+        )
+        try:
+            return process.wait(timeout_s)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            if process.returncode is None:  # some of its children may have left the group
+                process_tree.send(process_tree.family([process.pid]), signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+    finally:
+        os.close(theirs)
+        os.close(ours)
+
+
+class Shell:
+    """The commands of one file. They run in a folder that shows the files beside it, and takes what they write."""
+
+    def __init__(self, file: AppFile) -> None:
+        self._file = file
+        self._checked: set[str] = set()
+        # How far above the file's folder the commands reach.
+        self._ups = min(max(it.count("../") for it in file.scripts().values()), len(file.here.parents))
+
+    def variables(self, app: App) -> dict[str, str]:
+        served = (name for name in self._file.roles if app.node(name).address)
+        return variables(self._file, {name: app.address(name) for name in served})
+
+    def directory(self, app: App) -> Path:
+        parts = self._file.here.parts
+        return folder(app).joinpath(*parts[len(parts) - self._ups :])
+
+    def prepare(self, app: App) -> None:
+        """Fill the commands' folder, and run `prepare`. Raises PlanError."""
+        check_calls(app)
+        real, shown = self._file.here, self.directory(app)
+        shown.mkdir(parents=True, exist_ok=True)
+        for _ in range(self._ups + 1):
+            _show(real, shown)
+            real, shown = real.parent, shown.parent
+        if self._file.prepare:
+            code, _, errors = self._run(app, self._file.prepare, self._file.start_s)
+            if code != 0:
+                ended = (
+                    f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
+                )
+                raise PlanError(
+                    f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
+                )
+            check_calls(app)
+
+    def action(self, name: str) -> Action:
+        """Return a command as an action. The judgement adds the HTTP status that the proxies have seen."""
+
+        def perform(app: App) -> Reply:
+            code, output, errors = self._run(app, self._file.commands[name], self._file.rules.timeout_s)
+            if name not in self._checked:
+                self._checked.add(name)
+                check_calls(app)
+                if code in (126, 127):
+                    raise PlanError(
+                        f"{self._file.path}: commands.{name}: {_last(errors)}; install it, or mend its path"
+                    )
+                if code:
+                    print(f"{name} exits with {code}: {_last(errors) or 'it printed no error'}", flush=True)
+            if code is None:
+                return Reply(Answer.NONE)
+            is_page = output.startswith("<")
+            if code:
+                return Reply(Answer.ERROR, f"exit {code}", output, is_page)
+            return Reply(Answer.SUCCESS, "", output, is_page)
+
+        return Action(name, perform)
+
+    def _run(self, app: App, script: str, timeout_s: float) -> tuple[int | None, str, str]:
+        """Return the exit code, the output and the errors. A pipe would stay open while any child lives."""
+        with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
+            code = run(
+                ["bash", "-ec", script], self.variables(app), self.directory(app), timeout_s, (output, errors)
+            )
+            return code, _text(output), _text(errors)
+
+
+def _show(real: Path, shown: Path) -> None:
+    """Let relative paths in one folder lead to the files of another."""
+    with contextlib.suppress(PermissionError):
+        for path in [it for it in real.iterdir() if not (shown / it.name).exists()]:
+            with contextlib.suppress(OSError):  # it is gone, or cannot be read
+                if path.is_file() and path.stat().st_size <= _COPIED_BYTES:
+                    shutil.copy(path, shown)
+                else:
+                    (shown / path.name).symlink_to(path)
+
+
+def _text(file: IO[bytes]) -> str:
+    file.seek(0)
+    return file.read(MOST_OUTPUT_BYTES).decode(errors="replace").strip()
+
+
+def _last(errors: str) -> str:
+    return " ".join(" ".join(errors.splitlines()[-3:]).split())

@@ -1,0 +1,140 @@
+"""app.toml: what it may say, and what keeps its programs away from the developer's own servers."""
+
+import os
+import time
+
+import psutil
+import pytest
+
+from crosswind.harness.cli import main
+from crosswind.harness.explore.appfile import roles, shell
+from crosswind.harness.explore.appfile.file import read
+from crosswind.harness.explore.appfile.replay import Request, visible
+from crosswind.system.interface import Address
+
+DB, API = 'roles.db = "postgres"\n', 'roles.api = { port = 18000, run = "serve" }\n'
+GOOD = DB + API + 'commands.pay = "curl $URL"\n'
+
+
+@pytest.mark.parametrize(
+    ("text", "arguments", "said"),
+    [
+        ("", "", "roles: missing"),
+        ("roles.db = postgres", "", "line 1, column 12); write key"),
+        (GOOD + DB, "", "give each key once"),
+        (GOOD + 'prepere = "x"', "", "prepere: no such key; there are: roles,"),
+        (GOOD.replace('"postgres"', '"Postgresql"'), "", "did you mean postgres?"),
+        (GOOD.replace("18000", '"18000"'), "", "roles.api.port: expected a number"),
+        (GOOD.replace(', run = "serve"', ""), "", "roles.api.run: missing"),
+        (GOOD.replace("roles.api", "roles.host"), "", "roles.'host': choose a name"),
+        (DB + API + '[commands]\npay = "x"\nprepare = "y"', "", "move it above the first [heading]"),
+        (
+            DB + '[roles.api]\nrun = "x"\nquiet_s = 1',
+            "",
+            "roles.api.quiet_s: `quiet_s` is a key of the whole",
+        ),
+        (GOOD + "quiet_s = nan", "", "quiet_s: expected a number of seconds"),
+        (GOOD + 'ignore = "("', "", "ignore: '(' has an error"),
+        (GOOD + 'restart = ["db"]', "", "restart: 'db' is no role with `run`; there are: api"),
+        (API, "", "none is a store"),
+        (DB + API, "", "commands: missing"),
+        (
+            GOOD.replace('"postgres"', '{ store = "postgres", dump = "no.sql" }'),
+            "",
+            "db.dump: there is no file",
+        ),
+        (GOOD.replace('"postgres"', '"postgresql://me:hunter22@localhost/dev"'), "", "load a dump"),
+        (GOOD.replace('"postgres"', '{ store = "postgres", host = "localhost" }'), "", "load a dump"),
+        (
+            GOOD.replace("serve", "DB=postgres://me:hunter22@localhost/dev serve"),
+            "",
+            "api.run: its postgres address",
+        ),
+        (GOOD.replace("$URL", "localhost:18000"), "", "commands.pay: localhost:18000 is not the copy"),
+        (GOOD, "-- curl 127.0.0.1:18000", "the command after --: 127.0.0.1:18000 is not the copy"),
+        (GOOD, "--seed=1 pay+buy", "pay+buy: expected a command of app.toml"),
+        (GOOD, "--", "give either --record"),
+        (GOOD, "--record -- true", "give either --record"),
+        (GOOD, "-- no-such-program x", "no-such-program: no such program"),
+        (GOOD, "--jobs=0", "expected a whole number from 1"),
+        (GOOD, "--fualts=all", "--fualts=all: no such flag"),
+    ],
+)
+def test_bad_input_gets_one_line(text, arguments, said, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "app.toml").write_text(text)
+    assert main(["explore", "app.toml", *arguments.split()]) == 64
+    error = capsys.readouterr().err
+    assert said in error and error.count("\n") == 1 and "hunter22" not in error, error
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_from_windows_says_the_same(encoding, tmp_path):
+    path = tmp_path / "app.toml"
+    path.write_text(GOOD)
+    plain = read(path)
+    path.write_text(GOOD, encoding, newline="\r\n")
+    assert read(path) == plain
+
+
+def test_inherited_urls_lead_to_the_roles(tmp_path, monkeypatch):
+    (tmp_path / "app.toml").write_text(GOOD)
+    (tmp_path / ".env").write_text(
+        'export OF_FILE="postgresql+psycopg://me@localhost/dev"\nQUEUE=amqp://localhost\n'
+    )
+    monkeypatch.setenv("DATABASE_URL", "postgres://me:hunter22@localhost:5432/dev")
+    env = roles.variables(
+        read(tmp_path / "app.toml"), {"db": Address("127.1.1.1:1"), "api": Address("127.1.1.2:2")}
+    )
+    assert [env[it] for it in ("DATABASE_URL", "OF_FILE", "QUEUE", "PGHOST", "URL")] == [
+        "postgres://postgres@127.1.1.1:1/postgres",
+        "postgresql+psycopg://postgres@127.1.1.1:1/postgres",
+        "",
+        "127.1.1.1",
+        "http://127.1.1.2:2",
+    ]
+    assert roles.expand("${DB}/$DB_PORT/pa$word", env) == "127.1.1.1:1/1/pa$word"
+
+
+@pytest.mark.parametrize(
+    ("target", "body", "name"),
+    [
+        ("/checks/5f0c3a52-19aa-4c6e-9d0e-6f2b1c0a7e11/pause/?token=abc", "", "POST /checks/*/pause/"),
+        ("/users/alice/orders/17", "", "POST /users/*/orders/*"),
+        ("/reset/abcdefgh", "", "POST /reset/*"),
+        ("/graphql", '{"query": "mutation Pay { pay(card: 4242) { id } }"}', "POST /graphql mutation Pay"),
+    ],
+)
+def test_names_hold_no_ids(target, body, name):
+    request = Request("api", "POST", target, [("Content-Type", "application/json")], body.encode())
+    assert request.name({"alice", "users"}) == name
+
+
+def test_a_page_is_its_visible_text():
+    assert visible('<input value="t0k3n"><script>now = 1 < 2</script><p>Paid &amp;\n done') == "Paid & done"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("end", "code"), [("setsid sleep 600 & echo $! >>pids; wait", None), ("exit 3", 3)])
+def test_a_command_ends_with_its_children(end, code, tmp_path):
+    script = f"(sleep 600 & echo $! >>pids); {end}"
+    with open(os.devnull, "wb") as nowhere:  # noqa: PTH123
+        assert shell.run(["bash", "-c", script], {}, tmp_path, 60 if code else 2, (nowhere, nowhere)) == code
+    pids = [*map(int, (tmp_path / "pids").read_text().split())]
+    until_s = time.monotonic() + 10
+    while any(map(runs, pids)) and time.monotonic() < until_s:
+        time.sleep(0.01)
+    assert pids and not any(map(runs, pids))
+
+
+def runs(pid):
+    try:
+        return psutil.Process(pid).status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+def test_new_writes_both_files_or_none(tmp_path):
+    (tmp_path / "app_service.py").write_text("mine")
+    assert main(["new", str(tmp_path / "app.toml")]) == 64
+    assert [it.read_text() for it in tmp_path.iterdir()] == ["mine"]

@@ -1,0 +1,103 @@
+"""The recorder in front of a real application, with a real database."""
+
+import asyncio
+import socket
+from dataclasses import replace
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+import crosswind
+from crosswind.harness.explore.appfile import cases, recorder, roles
+from crosswind.harness.explore.appfile.file import read
+from crosswind.harness.explore.state import Stores, stores_of
+from crosswind.reports.account import Account
+
+pytestmark = pytest.mark.systems
+
+NOTES = f"""
+roles.db = "postgres"
+roles.api = {{ port = 18000, run = "$PYTHON {Path(__file__).with_name("notes.py")}" }}
+"""
+
+
+async def use(url):
+    async def chunks():
+        yield b"12345"
+        yield b"678"
+
+    async with aiohttp.ClientSession(
+        url, cookie_jar=aiohttp.CookieJar(unsafe=True), headers={"Origin": url}
+    ) as http:
+        assert f'action="{url}/login"' in await (await http.get("/")).text()
+        page = await http.post("/login")
+        assert (page.status, str(page.url), page.headers.get("Content-Encoding")) == (
+            200,
+            f"{url}/notes",
+            None,
+        )
+        stream = await http.get("/stream")
+        assert await stream.content.readline() == b"data: hello\n"
+        poll = asyncio.ensure_future(http.get("/poll"))
+        async with http.ws_connect("/socket") as echo:
+            await echo.send_str("hi")
+            assert await echo.receive_str() == "HI"
+        await asyncio.gather(*(http.post("/notes", data={"slug": it}) for it in ("alice", "bob")))
+        await http.post("/notes/alice/star")
+        await http.post("/notes/bob/rename", data={"title": "b"})
+        await http.post("/notes/alice/rename", data={"title": "a"})
+        await http.put("/event/upload", data=chunks())
+        await http.get("/event/unsubscribe")
+        for what in ("nonce", "limited", "nothing"):
+            await http.post(f"/event/{what}")
+        poll.cancel()
+
+
+def test_each_request_is_explored_or_accounted_for(tmp_path):
+    (tmp_path / "app.toml").write_text(NOTES)
+    file, account = read(tmp_path / "app.toml"), Account()
+    with (
+        crosswind.start(roles.system(file)) as app,
+        Stores(stores_of(app)) as stores,
+        socket.create_server(("127.0.0.1", 0)) as listener,
+    ):
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        with recorder.Recorder(app, stores, {"api": listener}, 0.02, 60, bool).recording() as recording:
+            asyncio.run(use(url))
+        chosen = cases.Chooser(
+            recording, app, stores, replace(file.rules, timeout_s=60), 0.02, account
+        ).cases()
+        by_name = {it.name: it for it in chosen}
+        # Both requests of a pair work in its state, and of two renames it has the one of the starred note.
+        pair = by_name["POST /notes/*/star+POST /notes/*/rename"]
+        stores.reset(pair.start)
+        assert [it.perform(app).status for it in pair.actions] == ["303 to /notes"] * 2
+        assert [it.new for it in stores.read() if it.table == "notes"] == [
+            {"slug": "alice", "title": "a", "starred": True}
+        ]
+    assert [it.name for it in chosen if len(it.actions) == 1] == [
+        *("POST /notes", "POST /notes/*/star", "POST /notes/*/rename"),
+        *("PUT /event/upload", "GET /event/unsubscribe"),
+    ]
+    assert "POST /notes+POST /notes" in by_name and pair.sessions == {"visitors"}
+    assert any(
+        it.new["what"] == "upload of 8 bytes"
+        for w in recording.writes
+        for it in w.changes
+        if it.table == "events"
+    )
+    reasons = {it.case: (it.reason, it.is_gap) for it in account}
+    for case, word, is_gap in [
+        ("GET /stream, not recorded", "stream", True),
+        ("GET /poll, not recorded", "long poll", True),
+        ("GET /socket, not recorded", "WebSocket", True),
+        ("POST /event/nonce", "410 in place of 200", True),
+        ("POST /login, skipped", "sessions", False),
+        ("GET /notes, skipped", "sessions", False),
+        ("POST /notes, its repeats", "repeats", False),
+        ("POST /event/limited -> 429, skipped", "failed", False),
+        ("POST /event/nothing -> 200", "nothing", False),
+        ("POST /notes+PUT /event/upload", "no common table", False),
+    ]:
+        assert word in reasons[case][0] and reasons[case][1] is is_gap, case
