@@ -20,9 +20,9 @@ _TABLES = """
     create table orders (id int primary key, note varchar(80));
     create table items (id int primary key, owner int, foreign key (owner) references orders (id) on delete cascade);
     create table events (n int, note varchar(80));
-    insert into orders select n, md5(concat(n)) from {numbers};
+    insert into orders select n, concat(n, repeat('x', 27)) from {numbers};
     insert into items select n, n from {numbers};
-    insert into events select n, md5(concat(n)) from {numbers}"""
+    insert into events select n, concat(n, repeat('x', 27)) from {numbers}"""
 # {case: (its statements, the rows that they change)}
 _CASES = {
     "table with a key": (

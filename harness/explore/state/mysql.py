@@ -140,7 +140,7 @@ class Server:
         try:
             for schema, trigger, _ in self._triggers("like"):
                 self._sql(f"drop trigger {_name(schema, trigger)}")
-            self._sql("drop database if exists crosswind; create database crosswind")
+            self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
             for number, (schema, name) in enumerate(engines):
                 if table := self._tables.get(_name(schema, name)):
                     self._sql(_tracking(table, schema, name, number))
@@ -217,7 +217,9 @@ class Server:
             self._survey()
         tables = {name: it for name, it in self._tables.items() if name not in self._altered}
         entries = {
-            *self._of_logs("select {name}, max(place), max(whole), count(*) from {log} group by md5(place)")
+            *self._of_logs(
+                "select {name}, max(place), max(whole), count(*) from {log} group by sha2(place, 224)"
+            )
         }
         logged: dict[str, dict[_Row, bool]] = defaultdict(dict)
         for name, place, is_whole, _ in entries - self._entries:
