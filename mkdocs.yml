@@ -32,54 +32,60 @@ plugins:
             show_signature_annotations: true
             show_source: false
 nav:
-  - Start:
-      - README.md
-      - docs/alternatives.md
-  - Applications:
+  - README.md
+  - docs/choose.md
+  - Tutorials:
       - docs/no-test-code.md
-      - docs/app-toml.md
-      - docs/rules.md
       - docs/applications.md
-      - docs/scripted-tests.md
-      - docs/explore.md
       - docs/races.md
-      - docs/protocols.md
-      - docs/tls.md
-      - docs/disk-calls.md
-  - Databases:
       - docs/your-system.md
+  - How-to:
+      - docs/ci.md
       - docs/hunt.md
-      - docs/system-class.md
-      - docs/node-logs.md
-      - docs/upgrades.md
-      - docs/roles.md
-      - docs/systems.md
+      - docs/scripted-tests.md
+      - docs/extending.md
+      - docs/compose-files.md
       - docs/hosts.md
       - docs/ssh.md
-      - docs/compose-files.md
       - docs/running-systems.md
-      - docs/ci.md
-      - docs/dev-container.md
-  - Runs:
-      - docs/runs.md
-      - docs/workloads.md
-      - docs/logs.md
-      - docs/faults.md
-      - docs/power-loss.md
+      - docs/tls.md
+      - docs/upgrades.md
+      - docs/disk-calls.md
       - docs/crash-points.md
-      - docs/extending.md
-      - docs/judging.md
-      - docs/history-files.md
-  - Orchestrator:
-      - docs/orchestrator.md
-      - docs/simulator.md
-      - docs/containers.md
-      - docs/event-log.md
-  - Look up:
-      - docs/reference.md
-      - api.md
+      - docs/power-loss.md
+      - docs/node-logs.md
+      - docs/dev-container.md
+  - Explanations:
+      - docs/verdicts.md
+      - docs/searches.md
+      - docs/rules.md
+      - docs/alternatives.md
       - docs/found.md
       - docs/benchmarks/README.md
+  - Reference:
+      - docs/reference.md
+      - api.md
+      - Applications:
+          - docs/app-toml.md
+          - docs/explore.md
+          - docs/orders.md
+          - docs/roles.md
+          - docs/protocols.md
+      - Databases and queues:
+          - docs/runs.md
+          - docs/system-class.md
+          - docs/workloads.md
+          - docs/logs.md
+          - docs/faults.md
+          - docs/systems.md
+      - Histories:
+          - docs/judging.md
+          - docs/history-files.md
+      - The orchestrator:
+          - docs/orchestrator.md
+          - docs/simulator.md
+          - docs/containers.md
+          - docs/event-log.md
       - CHANGELOG.md
       - ARCHITECTURE.md
       - CONTRIBUTING.md

@@ -5,6 +5,16 @@
 Makes the same random file calls on both, cuts the power of both, and compares what is left. The real ext4 is in
 an image file; an ioctl shuts it down, after which it writes nothing more. Ends with 1, and shows the shortest
 history, if the two differ in anything but unsynced bytes that ext4 has kept.
+
+Real disks keep more than they must, and ours does not copy that:
+
+- ext4 writes the last block of a file early, with whatever is in it, if the file is cut off within the block or
+  continued after a gap.
+- With its default auto_da_alloc, ext4 also writes a file that replaces another one, by its name or after a
+  truncation. The comparison runs without it.
+- Bytes written with O_DIRECT but never synced survive on disks without a cache of their own.
+
+Our disk keeps one thing that ext4 may lose: a write with O_SYNC or O_DSYNC syncs the whole file.
 """
 
 from __future__ import annotations

@@ -2,6 +2,77 @@
 
 The watchdog compares each node's event log with the synced part of its disk, which is what would remain
 after a power loss. So it finds a bug at the event that causes it, before a client can notice.
+
+These are the violations that it and clusters/orchestrator/simulation/checks.py report, each with what must hold.
+The numbers are sections of Raft's paper.
+
+- vote-not-durable, ack-not-durable, entries-not-durable: a vote or an acknowledgement leaves a node only after its
+  disk has stored it.
+- not-synced: the log's code calls fsync for each file and directory before it takes them for durable.
+- entries-lost: a node that starts again, or shortens its log, has every entry that its disk held; only a leader's
+  entries replace others.
+- term-fell, vote-forgotten, two-votes: terms and votes never go back, not even after a restart.
+- term-ignored, old-message-obeyed: a message of a later term takes a node there; one of an earlier term changes
+  nothing (5.1).
+- term-without-election: a term begins only when a node starts an election (Raft, 5.2).
+- no-pre-vote, needless-pre-vote: an election needs the support of a majority that hears no leader (Ongaro's
+  dissertation, 9.6).
+- vote-unasked, no-majority: nodes vote for candidates that asked; a leader has the votes of a majority.
+- vote-for-less, vote-refused: a node votes for a candidate only if the candidate's log is up to date, and does so
+  if its vote is free (5.4.1); it supports a pre-vote if it hears no leader.
+- needless-election, election-postponed: only a message of the leader, or a vote that a node grants, postpones its
+  next election (5.2).
+- no-election: a node that hears no leader starts an election within its longest timeout (5.2).
+- false-claim: a candidate tells the truth about the end of its log (5.4.1), and a follower about what it has and
+  where a conflict begins (5.3).
+- leader-ignored: a candidate follows the leader of its term (5.2).
+- same-timeout: election timeouts are random (5.2).
+- two-leaders: a term has at most one leader.
+- leads-alone, needless-step-down: a leader steps down if it hears from no majority, and only then.
+- silent-leader: a leader sends heartbeats more often than the shortest election timeout.
+- left-behind, sent-too-much: a leader sends each follower that answers what it lacks: once, and within the limits
+  of size and window; it keeps what follows a snapshot that is on its way.
+- append-refused: a follower accepts what follows an entry that it has (5.3).
+- commit-late: an entry is committed as soon as the leader knows that a majority has it, or a follower that it is
+  committed.
+- wrong-ticks: the leader tells the state machine the time, as often as it should.
+- commit-not-durable, commit-differs, commit-fell, commit-of-nothing: a committed entry is on a majority of disks
+  and never changes.
+- match-unheard, match-fell: a leader takes a follower to have what it has acknowledged in this term, and no less
+  later.
+- no-own-entry: a leader begins its term with an entry of its own (8).
+- commit-of-earlier-term: only entries of the leader's own term are committed by counting (5.4.2).
+- lost-commit: every later leader has all committed entries.
+- log-mismatch: entries with the same index and term are equal, and so are all entries before them.
+- apply-order, apply-differs, applied-twice: every entry is applied once, in order, with the same outcome on all
+  nodes; a retried command takes effect once.
+- wrong-outcome: a session knows which commands are new, repeated or late.
+- wrong-answer: clients are told what the applied entries give, never that a command in the log had no effect, and
+  who leads.
+- state-differs: nodes that applied the same entries have the same state: in each snapshot, at the end of the run,
+  and in one of 16 runs after a day more, with long lists and sessions that expire.
+- state-went-back, snapshot-fell: a snapshot never takes a node's state back, and no older one replaces it.
+- log-cut-early: a node removes entries from its log only when a durable snapshot contains them.
+- bad-restart: a node that is killed right after it saves a snapshot starts again with all of its entries, and its
+  vote.
+- snapshot-ignored: a node installs a leader's snapshot if its log lacks entries of it (7).
+- log-grows: nodes take snapshots and shorten their logs.
+- untold, status-differs: the event log has everything that a node applies, before messages and answers show it; its
+  status tells no more.
+- stale-answer: a read sees everything that was committed before it began.
+- read-unconfirmed, round-differs: a majority confirms the leader after the read began (Ongaro's dissertation, 6.4).
+- unanswered, answered-twice: every request gets one answer.
+- corrupt-log, log-refused: a node does not start from a damaged log, and starts from every other.
+- memory-leak: when a run ends, a node remembers no more than what is pending.
+- node-died: no node stops with an internal error.
+- no-progress: a healthy majority commits within 6 s (60 s if election timeouts are close together).
+- no-end: time moves on, and no event computes for 10 CPU seconds.
+- message-storm: messages do not multiply: a simulated second has at most 5,000 events, and 50 more for each
+  operation; a snapshot is not sent five times within a second.
+- silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
+- workers-offline: after the last fault the leader takes every worker for online.
+- no-recovery, no-final-reads, not-settled: after the last fault the cluster answers, and all nodes catch up; the
+  message names the node that did not, and its first error.
 """
 
 from __future__ import annotations

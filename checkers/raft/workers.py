@@ -2,6 +2,12 @@
 
 A change of leader neither makes a healthy worker offline nor a stopped one online.
 Judged from the recorded answers of the leader's /cluster-state.
+
+- offline-after-election: a new leader showed a worker as offline that no fault had silenced. This is only a warning
+  if no `boot` event has `shares_silence`.
+- slow-to-notice: a stopped worker was still online after 20 s, not counting time without a leader.
+- online-while-stopped: a stopped worker was offline and then online again.
+- slow-to-come-back, not-online-at-end: a running worker was still offline after 20 s.
 """
 
 from __future__ import annotations

@@ -7,6 +7,21 @@ A state is what was durable, plus some of the unsynced changes. Four rules keep 
 - A sector is written whole, so it has all earlier writes to it.
 - A new block reads as zeros until all of the write that needed it has arrived there. The file may have its new
   length before that, since ext4 puts the length into the journal when it submits the write.
+
+These states are tried. A sector has 512 bytes, and a block 4 KiB.
+
+- nothing, everything: none of the changes; all of them.
+- each prefix: the changes up to one.
+- all but one: all except one write; or all writes, but the journal only up to one change.
+- only one: one write; or the journal up to one change, and no write.
+- torn: a prefix, and a part of the next write: its first or last sector, either half, or all but its first, middle
+  or last sector.
+- zeros: the new length of a file, but not its appended bytes, which read as zeros: for all files; for the next
+  append after a prefix, or only for its end; or for one file from one append on, with all else.
+
+If there are too many, a trial tries nothing, everything, the journal alone, and a sample drawn from the seed. Most
+of the sample is "all but one", and up to a fifth is "zeros". With CROSSWIND_TRIAL, that fifth comes on top of the
+limit.
 """
 
 from __future__ import annotations

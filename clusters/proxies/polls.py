@@ -1,4 +1,8 @@
-"""Tells the repeats of a poll from other exchanges."""
+"""Tells the repeats of a poll from other exchanges.
+
+A poll is an exchange that is known to change nothing. A repeat has the same request and reply as two earlier polls,
+and its caller has only polled since.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""One attempt at a trial, with all that the search learns from it, and whether the machine can have spoilt it."""
+"""One attempt at a trial, with all that the search learns from it, and whether the machine can have spoilt it.
+
+A failure that does not come back gets the outcome of its repetition if it missed a deadline during a stall. If it
+missed one beside other clusters, or gave a wrong answer during a stall, it is also a gap. Any other is FLAKY. A
+confirmation that misses a deadline during a stall is repeated, and after three such tries the trial is FLAKY.
+"""
 
 from __future__ import annotations
 

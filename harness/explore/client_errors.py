@@ -1,4 +1,13 @@
-"""Tells whether a scenario has ended only because its own client saw the injected fault."""
+"""Tells whether a scenario has ended only because its own client saw the injected fault.
+
+These errors of a scenario count:
+
+- A broken connection or gRPC's UNAVAILABLE, if the fault hit the test's own connection or a role that the test
+  called, or restarted a server.
+- A timeout there, under `hang` and `late-reply`.
+- The error that `error-reply` gave to the test itself. That includes an `assert` of nothing but the response's
+  status. No other AssertionError counts.
+"""
 
 from __future__ import annotations
 

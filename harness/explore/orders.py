@@ -2,6 +2,11 @@
 
 An order is known by its beginning, after which each actor goes on for as long as it can. Each trial shows the moments
 at which another actor could have gone on, and each of those is the beginning of a new order.
+
+Among orders with equally many switches, a switch at a step that conflicts with another actor's table or key goes
+first, and slow replies go last. Conflicts never remove an order, since views and triggers hide tables. Of equal
+functions, only the first starts first. Faults come before the orders of two switches; orders with `*` or `&`, and
+the exchanges that only a first run has, get none.
 """
 
 from __future__ import annotations

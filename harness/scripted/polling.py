@@ -1,4 +1,14 @@
-"""Tells when an actor only polls. It must then let the others go first, or a spin lock would never be freed."""
+"""Tells when an actor only polls. It must then let the others go first, or a spin lock would never be freed.
+
+A function polls if it sleeps and asks the same a third time, and a worker if it polls again, with nothing changed.
+A write is a change even if it answers 0 or nil, unless it repeats one that did. Without a sleep it takes 13
+requests, or 31 that may write, and is a guess.
+
+Letting the others go first costs no switch. In another order the actor goes on until it gives up, and the others
+also go on before each of its last three requests. If it takes at most 10 more requests, or most of them differ,
+they go on after each. Nobody can see whether a poll that was cut off would have given up later, so that is a gap.
+So is a timeout of another actor that expires meanwhile.
+"""
 
 from __future__ import annotations
 

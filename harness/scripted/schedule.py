@@ -2,6 +2,18 @@
 
 A step is a request that the proxies hold (clusters/proxies/gate.py). Only one actor moves at a time, so a new request
 belongs to the actor that moved last, whichever connection it comes on.
+
+A reply is a step of its own if it is slow, or if its request to Redis or PostgreSQL has woken a worker, which may
+be faster. After each step, the schedule waits until the databases have answered and all threads of the test and of
+the roles sleep. Then each actor has its next step, has ended, or waits:
+
+- for a lock in PostgreSQL, if pg_blocking_pids names another connection through the proxies;
+- for a lock in MySQL or MariaDB, if InnoDB's status or the process list says so. If a server refuses to tell, each
+  wait of 0.5 s is a guess;
+- in a blocking command of Redis, if no reply has come after two pings;
+- by polling (polling.py);
+- in time.sleep, if the kernel says so for the thread of a plain function, for up to 10 s;
+- for anything else. That is a guess, made after 0.25 s, or after 3 s for a slow statement.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A request and a reply have their labels with their first headers: once a gRPC client has those of the reply,
 it no longer retries. The frames that manage the connection have no names.
+
+An error after those headers is named `end of PATH -> STATUS`. No error is injected while a frame is half sent in
+the other direction.
 """
 
 from __future__ import annotations

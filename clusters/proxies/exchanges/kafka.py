@@ -1,6 +1,10 @@
 """Kafka's protocol. kafka-python has the names of its APIs, and Kafka's own description of each message.
 
 Its decoders need a whole message in memory. So this parser follows the descriptions itself, and skips the records.
+
+A Fetch is named after all topics that its connection has fetched. A reply is an error if one partition has failed.
+An API that kafka-python does not describe, such as ShareFetch, has the outcome `reply`. After a login with version
+0 of SaslHandshake, a connection has no names. A request with more than 128 partitions gets no injected error.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """MongoDB's protocol: OP_MSG, and OP_QUERY for the first hello.
 
 PyMongo's `bson` decodes only whole documents. So this parser cuts a command into fields, and decodes small ones.
+
+A reply is an error also if it holds a write error or a write concern error. A command that an old driver sends as
+OP_QUERY gets no injected error, and after an OP_QUERY that is no command the connection has no names.
 """
 
 from __future__ import annotations

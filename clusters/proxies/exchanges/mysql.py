@@ -1,4 +1,12 @@
-"""The client/server protocol of MySQL and MariaDB. No library reads both of its sides."""
+"""The client/server protocol of MySQL and MariaDB. No library reads both of its sides.
+
+A BEGIN or `SET autocommit = 1` that commits writes counts as a COMMIT.
+
+A statement gets no deadlock where that would corrupt the connection or be untrue: a prepared statement that tells
+the types of its parameters for the first time or has query attributes, one in an XA transaction, and a query that
+starts with another statement that locks no rows. A table counts as InnoDB's unless its CREATE or ALTER says
+otherwise, or a write to it began no transaction although autocommit was off.
+"""
 
 from __future__ import annotations
 

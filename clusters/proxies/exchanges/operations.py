@@ -1,4 +1,8 @@
-"""The operation of an HTTP request whose path does not tell it: AWS' JSON APIs, GraphQL and JSON-RPC."""
+"""The operation of an HTTP request whose path does not tell it: AWS' JSON APIs, GraphQL and JSON-RPC.
+
+Bodies are read in HTTP/1.1, up to 256 KB, and not after `Expect: 100-continue`. The proxy keeps the headers of a
+POST of JSON back until it has read the body. A chunked body is read only if the path holds `graphql` or `rpc`.
+"""
 
 from __future__ import annotations
 

@@ -25,6 +25,28 @@ class Parser(ABC):
                     exchange.one_way = True
 
             def replies(self, stream): ...
+
+    The stream's methods that wait are called with `yield from`:
+
+    - `begin(protocol)` waits for the next message, and returns a new exchange for it.
+    - `read(size, keep=256)` and `line(keep=256)` read that many bytes, or a line, and return the first `keep`.
+    - `peek(most)` returns at least one byte, without reading it.
+    - `answer(exchange)` does not wait. It makes the current message the reply to a request. `InFlight` keeps
+      requests in order, and `ById` by a number.
+
+    An exchange has these attributes:
+
+    name, outcome: the same each time the application does the same thing. For a message that the server sends by
+              itself, set both, with the outcome "pushed"
+    routine:  it does none of the application's work
+    one_way:  it gets no reply. Set its name only after its last byte
+    harmless: the protocol guarantees that the server has changed nothing, so `explore` skips such a poll's repeats
+    refusal:  a transient error with which the server does not act. `Replace(name, reply, request)` sends the
+              server `request` instead, and replaces its answer
+    failure:  a transient error after the server has acted: `Replace(name, reply)`
+
+    If the role has ports with other protocols, add the static method `recognises`. The attribute
+    `requires = {"module": "pip install …"}` names the libraries that the parser imports when it is made.
     """
 
     # {a module that the parser imports when it is made: how to install it}

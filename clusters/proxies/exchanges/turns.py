@@ -1,4 +1,7 @@
-"""Traffic in any other protocol: a turn is what the caller sends, and what the server sends next."""
+"""Traffic in any other protocol: a turn is what the caller sends, and what the server sends next.
+
+A pause of 20 ms in one direction also starts a new turn.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,9 @@
 The leader counts how long each worker has been silent, and reports that through the log. The next leader counts on
 from the last report. A worker cannot send a heartbeat while no node leads, so such time never uses up the
 worker's last heartbeat interval.
+
+It reports after each heartbeat, every 2.5 s, and four times a second while it waits for a worker. A leader that has
+just restarted does not know how long it was down, and leaves that time out.
 """
 
 from __future__ import annotations
