@@ -24,6 +24,7 @@ from crosswind.checkers.raft.workers import workers
 from crosswind.checkers.runs.coverage import coverage
 from crosswind.checkers.runs.exits import exits
 from crosswind.checkers.runs.logs import logs
+from crosswind.checkers.runs.members import members
 from crosswind.checkers.runs.progress import progress
 from crosswind.checkers.verdict import Verdict
 
@@ -61,6 +62,7 @@ _ALL = (
     _Entry("workers", workers, "orchestrator"),
     _Entry("exits", exits),
     _Entry("logs", logs, "others", on_request=True),
+    _Entry("members", members, "others", on_request=True),
     _Entry("linearizability", linearizability, on_request=True),
     _Entry("availability", availability, "orchestrator", on_request=True),
     _Entry("invariants", invariants, "simulator"),

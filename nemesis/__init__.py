@@ -25,8 +25,9 @@ from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.network.reset import Reset
 from crosswind.nemesis.none import Peace
 from crosswind.nemesis.operator.maintenance import Maintenance
-from crosswind.nemesis.operator.membership import Membership
+from crosswind.nemesis.operator.membership import Membership, MembershipInPartition
 from crosswind.nemesis.operator.upgrade import Upgrade
+from crosswind.nemesis.operator.wipe import Wipe
 from crosswind.nemesis.process.clock import Clock
 from crosswind.nemesis.process.cloud import Cloud
 from crosswind.nemesis.process.kill import Kill
@@ -54,6 +55,8 @@ _ALL: tuple[Nemesis, ...] = (
     BitRot(),
     *CRASH_POINTS,
     Membership(),
+    MembershipInPartition(),
+    Wipe(),
     Maintenance(),
     Upgrade(),
     Clock(),

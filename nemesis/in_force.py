@@ -30,6 +30,8 @@ class InForce:
     spans: list[Facts] = field(default_factory=list, kw_only=True)
     # The injector sets the clock. Without one there is no run, and nothing reads the spans.
     now_ns: Callable[[], int] = field(default=lambda: 0, kw_only=True)
+    # Counts the operations that have succeeded. The injector of a run sets it; a scripted test has no load.
+    succeeded: Callable[[], int] | None = field(default=None, kw_only=True)
     _open: dict[int, Facts] = field(default_factory=dict, kw_only=True)
     _silences: list[tuple[str, Silence]] = field(default_factory=list)
     _cuts: list[Link] = field(default_factory=list)

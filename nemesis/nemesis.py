@@ -33,7 +33,7 @@ CAPABILITIES = (
     *("lose", "duplicate", "reorder", "corrupt", "rate"),
     *("reset", "lose-reply", "close", "delay-request"),
     *("elections", "members", "hold", "trigger", "user-code", "maintenance", "versions", "throttle"),
-    *("disk", "disk-log", "disk-files", "power", "points", "clock", "clock-jump"),
+    *("disk", "disk-log", "disk-files", "power", "points", "clock", "clock-jump", "wipe"),
     *SERVICES,
 )
 # Further capabilities, for more targets of `partition`. They change what a seed draws, so they are never assumed.
@@ -349,12 +349,22 @@ class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
 
 class CanChangeMembers(CanKill, Protocol):
     """Facts: {node: {"pid": int, "before" and "members": {node that answers: those that it lists as members}}}; of a
-    removed node also "gone": bool, and "refused": why it had to be killed first, or ""."""
+    removed node also "gone": bool, and "refused": why it had to be killed first, or "".
 
-    async def remove_node(self, node: str) -> Facts:
+    If the lists still differ after a time in which `disturbed` was false, a method returns, too. Then "disagreements"
+    has {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
+    """
+
+    @property
+    def leader_deadline_s(self) -> float: ...
+
+    async def ask_to_remove(self, node: str, asked: Sequence[str]) -> str:
+        """Ask these nodes once to take a node out of the cluster. Return why they refused; "" if one has agreed."""
+
+    async def remove_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
         """Take a node out of the cluster, and kill it. Return once the others no longer list it."""
 
-    async def add_node(self, node: str) -> Facts:
+    async def add_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
         """Remove the node, if that has not been done; delete its files, and make it a new member. Return once all
         nodes that run list it. It lists itself as soon as it has caught up."""
 
@@ -372,6 +382,10 @@ class CanSkew(Cluster, Protocol):
 class CanJump(CanSkew, Protocol):
     async def jump(self, node: str, jump_ms: float) -> Facts:
         """Make the node's wall clock jump, forward or back, until `unskew`."""
+
+    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
+        """Make it jump, and after each period jump back or there again, until `unskew`. The facts of `unskew` have
+        "true_reads": how many of the reads showed the true time."""
 
 
 @dataclass(frozen=True, slots=True)

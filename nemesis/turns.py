@@ -10,7 +10,7 @@ from random import Random
 from crosswind.nemesis.bursts import LENGTHS, pairs
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.network.partition import Partition
-from crosswind.nemesis.process.clock import JUMP, Clock
+from crosswind.nemesis.process.clock import JUMP_WEIGHTS, Clock
 
 # Draws a schedule of one kind of fault: (its word, a seed, whether to begin with a failover).
 Draw = Callable[[str, int, bool], Sequence[Step]]
@@ -78,7 +78,7 @@ def _is_weak(fault: tuple[Step, Step]) -> bool:
     """
     inject, _ = fault
     if inject.nemesis == Clock.name:
-        return not inject.target.startswith(JUMP)
+        return inject.target not in JUMP_WEIGHTS
     if inject.nemesis == "disk":
         return inject.target == "slow"
     return inject.nemesis == Partition.name and "clients" in inject.target

@@ -141,5 +141,8 @@ class Supervised(HasDisks):
     async def jump(self, node: str, jump_ms: float) -> Facts:
         return await self._ask("skew", name=node, jump_ms=jump_ms, share=0)
 
+    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
+        return await self._ask("skew", name=node, jump_ms=jump_ms, share=0, period_ms=period_ms)
+
     async def unskew(self, node: str) -> Facts:
         return await self._ask("unskew", name=node)

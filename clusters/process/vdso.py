@@ -29,12 +29,26 @@ from crosswind.clusters.machine.process_tree import process_state
 
 # The words in front of the code:
 #   jump, since, rate   the program reads the time t as t + jump + (t - since) * rate / 2**32, in ns
+#   period              unless it is 0, the clock is true in every second period of so many ns, counted from `since`
 #   mapping, size       the vDSO, which becomes writable for the program, since the other words count in it
 #   writable            whether it is
 #   reads               how often the program has read its wall clock
-#   last, ahead         when it did so last, and how far ahead the clock was then
-WORDS = ("jump", "since", "rate", "mapping", "size", "writable", "reads", "last", "ahead")
-_WORDS = struct.Struct("<9q")
+#   last, ahead         when it did so last, and how far ahead the clock was then, unless it was true
+#   true_reads          how many of the reads fell into a period in which the clock was true
+WORDS = (
+    "jump",
+    "since",
+    "rate",
+    "period",
+    "mapping",
+    "size",
+    "writable",
+    "reads",
+    "last",
+    "ahead",
+    "true_reads",
+)
+_WORDS = struct.Struct(f"<{len(WORDS)}q")
 CODE_AT = 128  # code and data do not share a cache line
 # Functions that are replaced, and the labels of what replaces them.
 FUNCTIONS = {
@@ -109,24 +123,36 @@ shift:
     48 0f ac d0 20                      shrd $32, %rdx, %rax
     48 03 05 c5 fe ff ff                add jump(%rip), %rax
     49 89 c1                            mov %rax, %r9
-    48 83 3d e2 fe ff ff 00             cmpq $0, writable(%rip)
+    48 83 3d ea fe ff ff 00             cmpq $0, writable(%rip)
     75 2d                               jne 1f
     57                                  push %rdi
     56                                  push %rsi
-    48 8b 3d c7 fe ff ff                mov mapping(%rip), %rdi
-    48 8b 35 c8 fe ff ff                mov size(%rip), %rsi
+    48 8b 3d cf fe ff ff                mov mapping(%rip), %rdi
+    48 8b 35 d0 fe ff ff                mov size(%rip), %rsi
     ba 07 00 00 00                      mov $7, %edx
     b8 0a 00 00 00                      mov $10, %eax
     0f 05                               syscall
     5e                                  pop %rsi
     5f                                  pop %rdi
     85 c0                               test %eax, %eax
-    75 21                               jnz 2f
-    48 c7 05 b3 fe ff ff 01 00 00 00    movq $1, writable(%rip)
+    75 49                               jnz 2f
+    48 c7 05 bb fe ff ff 01 00 00 00    movq $1, writable(%rip)
 1:
-    4c 89 05 bc fe ff ff                mov %r8, last(%rip)
-    4c 89 0d bd fe ff ff                mov %r9, ahead(%rip)
-    f0 48 ff 05 a5 fe ff ff             lock incq reads(%rip)
+    f0 48 ff 05 bb fe ff ff             lock incq reads(%rip)
+    48 8b 0d 94 fe ff ff                mov period(%rip), %rcx
+    e3 1f                               jrcxz 3f
+    4c 89 c0                            mov %r8, %rax
+    48 2b 05 78 fe ff ff                sub since(%rip), %rax
+    48 99                               cqto
+    48 f7 f9                            idiv %rcx
+    a8 01                               test $1, %al
+    74 0c                               jz 3f
+    f0 48 ff 05 af fe ff ff             lock incq true_reads(%rip)
+    4c 89 c0                            mov %r8, %rax
+    c3                                  ret
+3:
+    4c 89 05 94 fe ff ff                mov %r8, last(%rip)
+    4c 89 0d 95 fe ff ff                mov %r9, ahead(%rip)
 2:
     4b 8d 04 08                         lea (%r8,%r9), %rax
     c3                                  ret
@@ -141,11 +167,13 @@ class Read:
     """Count how often a program has read its wrong clock.
 
     last_ns: the true time of the last read; ahead_ns: how far ahead the clock was then
+    true_reads: those of the reads at which a clock that flickers was true. They leave last_ns and ahead_ns alone
     """
 
     reads: int
     last_ns: int
     ahead_ns: int
+    true_reads: int = 0
 
 
 @dataclass(frozen=True)
@@ -189,10 +217,10 @@ class WallClock:
                 )
         return "inside" if inside else "free"
 
-    def skew(self, jump_ns: int, since_ns: int, share: float) -> None:
+    def skew(self, jump_ns: int, since_ns: int, share: float, period_ns: int = 0) -> None:
         """Make the clock wrong. The process stands still."""
         of = image()
-        self._write(of.room, words(jump_ns, since_ns, share, self.at, of.size) + code()[0])
+        self._write(of.room, words(jump_ns, since_ns, share, self.at, of.size, period_ns) + code()[0])
         for place, (_, jump) in of.functions.items():
             self._write(place, jump)
 
@@ -207,7 +235,7 @@ class WallClock:
         place, (_, jump) = next(iter(of.functions.items()))
         if self._read(place, len(jump)) != jump:
             return None
-        return Read(*_WORDS.unpack(self._read(of.room, _WORDS.size))[-3:])
+        return Read(*_WORDS.unpack(self._read(of.room, _WORDS.size))[-4:])
 
     def _read(self, place: int, size: int) -> bytes:
         memory = os.open(f"/proc/{self.pid}/mem", os.O_RDONLY)
@@ -224,10 +252,10 @@ class WallClock:
             os.close(memory)
 
 
-def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int) -> bytes:
+def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int, period_ns: int = 0) -> bytes:
     """Return the words in front of the code."""
-    first = (jump_ns, since_ns, round(share * 2**32), mapping, size)
-    return _WORDS.pack(*first, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
+    first = (jump_ns, since_ns, round(share * 2**32), period_ns, mapping, size)
+    return _WORDS.pack(*first, 0, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
 
 
 @cache

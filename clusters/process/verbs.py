@@ -62,8 +62,8 @@ class ProcessVerbs:
     async def terminate(self, names: list[str]) -> Facts:
         return await self.processes.terminate(names)
 
-    async def skew(self, name: str, jump_ms: float, share: float) -> Facts:
-        return await self.clocks.skew(name, jump_ms, share)
+    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
+        return await self.clocks.skew(name, jump_ms, share, period_ms)
 
     async def unskew(self, name: str) -> Facts:
         return await self.clocks.unskew(name)

@@ -36,6 +36,7 @@ class Wrong:
     share: float
     read: dict[tuple[int, int], Read] = field(default_factory=dict)
     following: asyncio.Future[None] | None = None
+    period_ns: int = 0
 
     def note(self, clock: WallClock) -> bool:
         """Note what a process has seen. Return False for a new one: a fork begins with its parent's clock and counts,
@@ -53,10 +54,15 @@ class WallClocks:
         self._processes = processes
         self._wrong: dict[str, Wrong] = {}
 
-    async def skew(self, name: str, jump_ms: float, share: float) -> Facts:
-        """Make the clock of a node jump, and run faster by this share from then on."""
+    async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
+        """Make the clock of a node jump, and run faster by this share from then on.
+
+        period_ms: unless it is 0, the clock is wrong for so long, then true for so long, and so on
+        """
         await self.unskew(name)
-        wrong = self._wrong[name] = Wrong(round(jump_ms * 1e6), time.time_ns(), share)
+        wrong = self._wrong[name] = Wrong(
+            round(jump_ms * 1e6), time.time_ns(), share, period_ns=round(period_ms * 1e6)
+        )
         try:
             await self._spread(name, wrong)
         except ClusterError:
@@ -69,7 +75,8 @@ class WallClocks:
 
     async def unskew(self, name: str) -> Facts:
         """Make it true again. Facts: {name: {"reads": how often the node has read it, "true_ms" and "gained_ms"}}:
-        how long it had been wrong at the last of these, and how far ahead it was then."""
+        how long it had been wrong at the last of these, and how far ahead it was then. "true_reads" counts the
+        reads at which a clock that flickers was true."""
         wrong = self._wrong.get(name)
         if wrong is None:
             return {}
@@ -93,6 +100,7 @@ class WallClocks:
         return {
             name: {
                 "reads": sum(read.reads for read in wrong.read.values()),
+                "true_reads": sum(read.true_reads for read in wrong.read.values()),
                 "true_ms": max(0, last.last_ns - wrong.since_ns) / 1e6,
                 "gained_ms": last.ahead_ns / 1e6,
             }
@@ -113,7 +121,9 @@ class WallClocks:
         async def skew(clock: WallClock) -> None:
             if not wrong.note(clock):
                 await self._change(
-                    name, clock, lambda: clock.skew(wrong.jump_ns, wrong.since_ns, wrong.share)
+                    name,
+                    clock,
+                    lambda: clock.skew(wrong.jump_ns, wrong.since_ns, wrong.share, wrong.period_ns),
                 )
                 wrong.read[clock.pid, clock.at] = Read(0, 0, 0)
 

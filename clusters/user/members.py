@@ -1,22 +1,28 @@
-"""Removes nodes from a user's system, and adds them again with empty disks."""
+"""Removes nodes from a user's system, and adds them again with empty disks, or only empties their disks."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.disks.of_nodes import STAYS_S
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine import host
+from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.base import MISTAKES
 from crosswind.clusters.user.clients.client import describe
 from crosswind.clusters.user.roles import Roles
 from crosswind.system.description import Description, Hook
 
-# Deletes all that a node has written, besides its output.
+# Deletes all that a node has written, besides its output. It runs in the directory that the cluster has made for the
+# node, and follows no link out of it.
 EMPTY = "find . -mindepth 1 -maxdepth 1 ! -name 'std*.log' -exec rm -rf {} + && sync ."
+FILES = "find . -type f ! -path './std*.log'"
 
 
 class Members(Roles):
@@ -25,75 +31,127 @@ class Members(Roles):
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
         super().__init__(system, seed, nodes, data_dir)
         self._removed: set[str] = set()  # those that are no members now
+        self._wiped: set[str] = set()  # members that have lost their files
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
         has_members = Description.of(system).has_members
-        return super().offers(system) | ({"members"} if has_members else frozenset())
+        return super().offers(system) | {"wipe"} | ({"members"} if has_members else frozenset())
 
     def _may_end(self, node: str) -> bool:
-        return node in self._removed or super()._may_end(node)
+        return node in self._removed or node in self._wiped or super()._may_end(node)
 
     async def still_harmed(self) -> list[str]:
         removed = [f"{name} is no member of the cluster" for name in sorted(self._removed)]
         return [*await super().still_harmed(), *removed]
 
-    async def remove_node(self, name: str) -> Facts:
-        """A node that cannot leave while it runs, since others have only just come back, is killed first."""
-        before, refused = await self._members(), ""
-        self._removed.add(name)
-        try:
-            await self._ask_another(self.description.remove, name)
-        except MISTAKES:
-            raise
-        except Exception as error:
-            refused = describe(error)
-            await self._ask("kill", names=[name])
+    def damaged_nodes(self) -> set[str]:
+        return super().damaged_nodes() | self._wiped
 
-        members: dict[str, list[str]] = {}
+    async def wipe(self, name: str) -> Facts:
+        listed = await self.run_on(name, ["sh", "-c", FILES])
+        files = {*listed.stdout.decode(errors="replace").splitlines()} - {
+            f"./{it}" for it in self._given[name]
+        }
+        self._wiped.add(name)
+        await self._start_over(name, joins=False)
+        return {"files": len(files)}
+
+    async def start_wiped(self, name: str) -> Facts:
+        await self._start_node(name)
+        if await self._answers(name, STAYS_S):
+            return {"runs": True, "said": ""}
+        said = host.last_line(host.output(self._data_dir / name)) if not await self._runs(name) else ""
+        await self.kill([name], lose_unsynced=False)
+        return {"runs": False, "said": said or "it does not answer"}
+
+    async def ask_to_remove(self, name: str, asked: Sequence[str]) -> str:
+        self._removed.add(name)
+        said, refused = await self.statuses(), ""
+        leaders = [node for node in asked if said.get(node, {}).get("role") == "leader"]
+        others = [node for node in asked if node != name]
+        # In some systems any member takes the request, and in others only the leader, even for its own removal.
+        for other in dict.fromkeys(
+            [*(it for it in leaders if it != name), self._draws.choice(others), *leaders]
+        ):
+            try:
+                await self._call(self.description.remove, name, other)
+            except MISTAKES:
+                raise
+            except Exception as error:
+                refused = refused or describe(error)
+            else:
+                return ""
+        return refused
+
+    async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
+        """A node that cannot leave while it runs, since others have only just come back, is killed first."""
+        before = await self._members()
+        if refused := await self.ask_to_remove(name, self.nodes):
+            await self._ask("kill", names=[name])
+        agreement = _Agreement(self.options.catch_up_s, disturbed)
 
         async def is_out() -> bool:
-            nonlocal members
-            await self._ask_another(self.description.remove, name)
-            members = {node: listed for node, listed in (await self._members()).items() if node != name}
-            return all(name not in listed for listed in members.values())
+            if not agreement.has_begun:
+                await self._ask_another(self.description.remove, name)
+            lists = {it: listed for it, listed in (await self._members()).items() if it not in self._removed}
+            lacking = [name not in listed for listed in lists.values()]
+            return agreement.is_over(lists, has_begun=any(lacking), is_complete=all(lacking))
 
         await self._until(is_out, lambda: f"{name} is still a member")
         gone = await self._ask("kill", names=[name])
-        return {name: gone[name] | {"refused": refused, "before": before, "members": members}}
+        return {name: gone[name] | {"refused": refused, "before": before} | agreement.facts(name, "removed")}
 
-    async def add_node(self, name: str) -> Facts:
+    async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """A new member may end by itself if it finds no other; then it is started again."""
-        before = (await self.remove_node(name))[name]["members"]  # nothing happens if it has left already
-        await self.logs.read([name], ended=True)
-        await self._wipe(name)
-        self._empty.add(name)
-        self._places[name] = replace(self._places[name], joins=True)
-
-        facts: Facts = {"before": before}
+        removed = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
+        await self._start_over(name, joins=True)
+        facts: Facts = {"before": removed["members"]}
+        agreement = _Agreement(self.options.catch_up_s, disturbed)
 
         async def is_in() -> bool:
-            await self._ask_another(self.description.add, name)
+            if not agreement.has_begun:
+                await self._ask_another(self.description.add, name)
             facts["pid"] = (await self._start_node(name))["pid"]
-            await self._ask_another(self.description.promote, name)
-            facts["members"] = await self._members()
-            return name in facts["members"] and all(name in listed for listed in facts["members"].values())
+            if not agreement.has_begun:
+                await self._ask_another(self.description.promote, name)
+            lists = {
+                it: listed
+                for it, listed in (await self._members()).items()
+                if it not in self._removed - {name}
+            }
+            wanted = {*self.nodes} - self._removed | {name}
+            is_complete = all(wanted <= {*listed} for listed in lists.values())
+            return agreement.is_over(lists, has_begun=name in lists.get(name, ()), is_complete=is_complete)
 
         await self._until(is_in, lambda: f"{name} does not become a member{self._log(name)}")
         self._removed.remove(name)
+        self._wiped.discard(name)
+        facts |= agreement.facts(name, "added")
+        facts["disagreements"][:0] = removed["disagreements"]
         return {name: facts}
+
+    async def _start_over(self, name: str, *, joins: bool) -> None:
+        """Delete the files of a node that is down, so that its next start is a first one."""
+        await self.logs.read([name], ended=True)
+        await self._wipe(name)
+        self._empty.add(name)
+        self._places[name] = replace(self._places[name], joins=joins)
 
     async def _wipe(self, name: str) -> None:
         if (await self.run_on(name, ["sh", "-c", EMPTY], timeout_s=600)).returncode:
             raise ClusterError(f"the files of {name} cannot be deleted")
 
     async def _ask_another(self, method: Hook | None, name: str) -> None:
+        others = [node for node in self.nodes if node != name]
+        staying = [node for node in others if node not in self._removed]
+        await self._call(method, name, self._draws.choice(staying or others))
+
+    async def _call(self, method: Hook | None, name: str, other: str) -> None:
         """Call a method of the system that changes whether a node is a member, if it has that method."""
-        if method is None:
-            return
-        other = self._draws.choice([node for node in self.nodes if node != name])
-        async with asyncio.timeout(self.leader_deadline_s):
-            await self._calls.call(method, self._places[name], self._direct[other])
+        if method is not None:
+            async with asyncio.timeout(self.leader_deadline_s):
+                await self._calls.call(method, self._places[name], self._direct[other])
 
     async def _members(self) -> dict[str, list[str]]:
         """Return the members that each node lists, of those that answer."""
@@ -110,3 +168,29 @@ class Members(Roles):
         return {
             name: answer for name, answer in zip(self.nodes, answers, strict=True) if isinstance(answer, list)
         }
+
+
+class _Agreement:
+    """The wait until all nodes list the same members. Only time in which no other fault is in force counts."""
+
+    def __init__(self, within_s: float, disturbed: Callable[[], bool]) -> None:
+        self._within_s, self._disturbed = within_s, disturbed
+        self._since_s = time.monotonic()
+        self._lists: Mapping[str, list[str]] = {}
+        self.has_begun = False
+
+    def is_over(self, lists: Mapping[str, list[str]], *, has_begun: bool, is_complete: bool) -> bool:
+        """Take the nodes' latest lists. has_begun: one of them shows the change. is_complete: all of them do"""
+        if self._disturbed() or not (has_begun and self.has_begun):
+            self._since_s = time.monotonic()
+        self._lists, self.has_begun = lists, has_begun
+        is_agreed = has_begun and is_complete and not self._differ()
+        return is_agreed or time.monotonic() - self._since_s > self._within_s
+
+    def facts(self, node: str, change: str) -> Facts:
+        found = {"node": node, "change": change, "for_s": self._within_s, "time_ns": HostClock().now_ns()}
+        members = {"members": dict(self._lists)}
+        return members | {"disagreements": [found | members] if self._differ() else []}
+
+    def _differ(self) -> bool:
+        return len({tuple(listed) for listed in self._lists.values()}) > 1

@@ -47,6 +47,7 @@ class Roles(Described, Supervised):
         self._data_dir = data_dir.absolute()
         self._places: dict[str, Node] = {}  # as `start` sees them
         self._empty = set(self.nodes)  # those whose directories have no files yet
+        self._given: dict[str, list[str]] = {}  # {node: the files that its first start has asked for}
         self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
         self._down: set[str] = set()  # those that a fault has ended
         self._was_ready: set[str] = set()
@@ -220,6 +221,7 @@ class Roles(Described, Supervised):
             raise ClusterError(str(error)) from None
         if node.first_start:
             self._empty.discard(name)
+            self._given[name] = [*map(str, how.files)]
             for file, content in how.files.items():
                 (node.directory / file).write_text(str(content))
         command = command_of(how, first=node.first_start, is_root=self._is_root(name))

@@ -21,6 +21,7 @@ from crosswind.nemesis import nemesis
 from crosswind.nemesis.disk.lasting_rot import CanDamage
 from crosswind.nemesis.operator.maintenance import CanMaintain
 from crosswind.nemesis.operator.upgrade import CanUpgrade
+from crosswind.nemesis.operator.wipe import CanWipe
 from crosswind.nemesis.own import CanRunUserCode
 from crosswind.nemesis.process.slow_node import CanThrottle
 
@@ -67,6 +68,7 @@ CLAIMS = (
     Claim[CanDamage]("disk-files", *_WITH_FILES),
     Claim[nemesis.CanRot]("disk-files", *_WITH_FILES),
     Claim[nemesis.CanChangeMembers]("members", SystemCluster),
+    Claim[CanWipe]("wipe", SystemCluster),
     Claim[nemesis.CanSkew]("clock", LocalCluster, SimCluster, SystemCluster),
     Claim[nemesis.CanJump]("clock-jump", LocalCluster, SystemCluster),
     Claim[CanUpgrade]("versions", SystemCluster),

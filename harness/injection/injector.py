@@ -60,6 +60,8 @@ class Injector:
         self._cluster = cluster
         self._recorder = recorder
         in_force(cluster).now_ns = recorder.now_ns
+        if math.isfinite(time_limit_s):  # otherwise it serves a scripted test, which has no load
+            in_force(cluster).succeeded = lambda: recorder.counts["ok"]
         self._tried = tried
         self._adaptive: dict[str, Adaptive] = {
             name: nemesis

@@ -19,6 +19,8 @@ Names = str | Collection[str]
 _OF_DISKS = frozenset({"power", "disk", "disk-files"})
 # The targets that hit what a step is aimed at, the best first.
 _AIMED = ("all", "all-isolated", "one", "errors")
+# {an option: the mode that a script means if it gives that option}; the first one decides
+_IMPLIED = {"period_ms": "strobe-one", "jump_ms": "jump-one", "times": "slow"}
 # Options that are not drawn, so that a script does the same each time.
 _USUAL = {"extra_ms": 100, "jitter_ms": 0, "every_ms": 0, "torn": False, "of": "one"}
 # Long enough for a schedule to have every target.
@@ -111,7 +113,7 @@ class Steps:
     def _step(self, nemesis: Nemesis, given: Mapping[str, Any], *, aimed: bool) -> Step:
         """Draw a step, and put in what the script has chosen."""
         cluster, given = self._cluster, dict(given)
-        mode = given.pop("mode", "jump-one" if "jump_ms" in given else "slow" if "times" in given else None)
+        mode = given.pop("mode", next((it for option, it in _IMPLIED.items() if option in given), None))
         for option in given.keys() - nemesis.options.keys():
             raise PlanError(
                 f"{nemesis.name} has no option {option}; it has: {', '.join(['mode', *nemesis.options])}"

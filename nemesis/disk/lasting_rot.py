@@ -13,7 +13,7 @@ from typing import Protocol
 
 from crosswind.nemesis.evidence import conclude, ended, no_target, not_gone
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanRot, CanTellElections, Evidence, Facts, Step
+from crosswind.nemesis.nemesis import CanRot, CanTellElections, Cluster, Evidence, Facts, Step
 from crosswind.nemesis.targets import aimed_at, drawn, find_leader, free
 
 WEIGHTS = {"flip-lead": 4, "cut-lead": 2, "flip": 1, "cut": 1}
@@ -24,10 +24,12 @@ GAP_S = (0.5, 0.9)
 SERVE_S = 0.5
 
 
-class CanDamage(CanRot, CanTellElections, Protocol):
+class KnowsDamage(Cluster, Protocol):
     def damaged_nodes(self) -> set[str]:
-        """Return the nodes that `damage` has hit. They may end by themselves."""
+        """Return the nodes whose files a fault has damaged or deleted. They may end by themselves."""
 
+
+class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
     async def damage(self, node: str, how: str, seed: int) -> Facts:
         """Flip a bit ("flip") in a file of a node that is down, or cut a file short ("cut").
         Facts: {"file", "offset", "size_bytes"} and for a flip "bit"; {} if there is no data."""
@@ -54,7 +56,7 @@ def has_minority(cluster: CanDamage, aim: str) -> bool:
     return any(len(_peers(cluster, node)) > 2 for node in aimed_at(cluster, aim))
 
 
-def candidates(cluster: CanDamage, aim: str) -> list[str]:
+def candidates(cluster: KnowsDamage, aim: str) -> list[str]:
     """Return the nodes that may be damaged, so that a majority of each role never is."""
     damaged = cluster.damaged_nodes()
     return [
@@ -126,7 +128,7 @@ async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
     return replace(evidence, is_last=not kept["runs"])  # one more node down could be one too many
 
 
-def _peers(cluster: CanDamage, node: str) -> list[str]:
+def _peers(cluster: Cluster, node: str) -> list[str]:
     return [other for other in cluster.nodes if cluster.roles[other] == cluster.roles[node]]
 
 

@@ -9,6 +9,7 @@ from crosswind.nemesis.nemesis import CLIENT, Cluster, Evidence, Facts, Link, St
 from crosswind.nemesis.targets import aimed_at, links_touching
 
 # "callers": the connections of clients, and those between different roles. "all": also those within a role.
+# "peers", which only lose-reply has: all between nodes, and none of clients.
 WEIGHTS = {"callers": 3, "all": 1}
 
 
@@ -16,11 +17,11 @@ def calls(cluster: Cluster, step: Step) -> tuple[Link, ...]:
     """Return the links (caller, server) that a step hits."""
     aimed, roles = aimed_at(cluster, step.aim), cluster.roles
     return step.links or (
-        *((CLIENT, node) for node in aimed),
+        *((CLIENT, node) for node in aimed if step.target != "peers"),
         *(
             (a, b)
             for a, b in links_touching(aimed, cluster.nodes)
-            if step.target == "all" or roles[a] != roles[b]
+            if step.target != "callers" or roles[a] != roles[b]
         ),
     )
 

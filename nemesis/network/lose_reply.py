@@ -6,9 +6,10 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.bursts import bursts, choose, steps
 from crosswind.nemesis.does import Does
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanLoseReplies, Evidence, Link, Range, Step
+from crosswind.nemesis.nemesis import CanLoseReplies, Evidence, Link, Range, Setting, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
 
 # Low enough for a new connection to get through its handshake.
@@ -22,7 +23,17 @@ class LoseReply(BaseNemesis):
     needs = frozenset({"lose-reply"})
     aimable = True
     weights = WEIGHTS
+    targets = (*WEIGHTS, "peers")
     options = {"share": Range(0.001, 1)}
+
+    def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
+        """Begin with all links, since a run may have time for only one fault, and let every second one spare the
+        clients, so that they hear what a node makes of a peer's lost reply."""
+        windows = bursts(rng, setting.time_limit_s)
+        targets = choose(rng, WEIGHTS, len(windows))
+        if len(setting.nodes) > 1:
+            targets = ["peers" if at % 2 else drawn if at else "all" for at, drawn in enumerate(targets)]
+        return steps(self.name, first, windows, targets, lambda: self.draw_options(rng))
 
     def draw_options(self, rng: Random) -> dict[str, Any]:
         return {"share": round(rng.uniform(*SHARE), 2)}

@@ -1,4 +1,5 @@
-"""Makes a node's clock wrong: it runs up to 5 % faster or slower, or jumps by milliseconds to minutes.
+"""Makes a node's clock wrong: it runs up to 5 % faster or slower, jumps by milliseconds to minutes, or flickers
+between the true time and a wrong one, as with Jepsen's strobe.
 
 For real processes this is the wall clock. Their monotonic clocks, by which timeouts should go, stay true, as they do
 when a computer's time is set. A simulated node has only one clock, by which its timers go, and which never jumps.
@@ -18,14 +19,16 @@ from crosswind.nemesis.nemesis import CanJump, Evidence, Range, Setting, Step
 from crosswind.nemesis.targets import choose_nodes
 
 WEIGHTS = {"leader": 3, "follower": 1, "one": 1}
-JUMP = "jump-"
-JUMP_WEIGHTS = {"jump-leader": 12, "jump-one": 3}
+JUMP, STROBE = "jump-", "strobe-"
+JUMP_WEIGHTS = {"jump-leader": 12, "jump-one": 3, "strobe-leader": 4, "strobe-one": 2}
 LENGTHS: tuple[Length, ...] = ((2, 1.0, 2.0), (2, 2.0, 5.0))
 SHORTEST_S = 1.0
 SHARE = 0.05
 LEAST_SHARE = 0.005
 # Enough for timestamps in the wrong order; for timeouts; and for leases and all that is kept for minutes.
 JUMPS_MS = {(10, 500): 1, (1_000, 10_000): 1, (30_000, 300_000): 2}
+# A strobe's period is up to so many powers of two, in ms. Jepsen's goes up to a second, but its faults are longer.
+PERIOD_BITS = 8
 # The clock's gain may differ from the expected gain by this share.
 TOLERANCE = 0.1
 
@@ -38,11 +41,12 @@ class Clock(BaseNemesis):
     target_needs = dict.fromkeys(JUMP_WEIGHTS, frozenset({"clock-jump"}))
     min_nodes = 2
     targets = (*WEIGHTS, *JUMP_WEIGHTS)
-    # Of share and jump_ms, a fault uses the one that its target needs.
+    # A fault uses only those that its target needs.
     options = {
         "pick": PICK,
         "share": Range(-0.5, 0.5),
         "jump_ms": Range(-(10**9), 10**9),
+        "period_ms": Range(1, 60_000),
     }
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
@@ -52,17 +56,24 @@ class Clock(BaseNemesis):
         return steps(self.name, first, windows, targets, lambda: _options(rng, jumps))
 
     def ignored(self, target: str) -> list[str]:
-        return ["share" if target.startswith(JUMP) else "jump_ms"]
+        if target.startswith(STROBE):
+            return ["share"]
+        return ["share" if target.startswith(JUMP) else "jump_ms", "period_ms"]
 
     async def inject(self, cluster: CanJump, step: Step) -> Evidence:
         chosen = await choose_nodes(
-            cluster, step.target.removeprefix(JUMP), step.options["pick"], aim=step.aim
+            cluster, step.target.rpartition("-")[2], step.options["pick"], aim=step.aim
         )
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
         (node,) = chosen.nodes
         share, jump_ms = _asked(step)
-        if jump_ms:
+        if step.target.startswith(STROBE):
+            period_ms = step.options["period_ms"]
+            facts = await cluster.strobe(node, jump_ms, period_ms)
+            wrong = f"{_seconds(jump_ms)} {'ahead' if jump_ms > 0 else 'behind'}"
+            proof = f"the clock of {node} flickered every {period_ms:g} ms between the true time and {wrong}"
+        elif jump_ms:
             facts = await cluster.jump(node, jump_ms)
             proof = (
                 f"the clock of {node} jumped {'forward' if jump_ms > 0 else 'back'} by {_seconds(jump_ms)}"
@@ -86,17 +97,23 @@ class Clock(BaseNemesis):
         if reads == 0:
             complaints = [f"{node} did not read its clock while it was wrong"]
             return ended(begun, {"unskewed": facts}, complaints, "")
+        strobes = step.target.startswith(STROBE)
+        if strobes and said["true_reads"] in (0, reads):
+            complaints = [f"{node} saw only the {'true' if said['true_reads'] else 'wrong'} time"]
+            return ended(begun, {"unskewed": facts}, complaints, "")
         share, jump_ms = _asked(step)
         gained_ms, expected_ms = said["gained_ms"], jump_ms + said["true_ms"] * share
         wrong = abs(gained_ms - expected_ms) > TOLERANCE * abs(expected_ms)
         complaints = [f"the clock gained {gained_ms:g} ms; expected {expected_ms:g} ms"] if wrong else []
         how = f"it gained {gained_ms:g} ms" if reads is None else f"{node} read it {reads:,} times"
+        if strobes:
+            how += f", and saw the true time in {said['true_reads']:,} of them"
         return ended(begun, {"unskewed": facts}, complaints, how)
 
 
 def _asked(step: Step) -> tuple[float, float]:
     """Return the share by which the clock runs faster, and the milliseconds that it jumps; one of them is 0."""
-    jumps = step.target.startswith(JUMP)
+    jumps = step.target in JUMP_WEIGHTS
     return (0.0, step.options["jump_ms"]) if jumps else (step.options["share"], 0.0)
 
 
@@ -107,8 +124,9 @@ def _seconds(jump_ms: float) -> str:
 def _options(rng: Random, jumps: bool) -> dict[str, Any]:
     """jumps: whether the cluster's clocks can jump; else nothing is drawn for that"""
     share = round(rng.uniform(LEAST_SHARE, SHARE), 3) * rng.choice((1, -1))
-    pick, jump_ms = draw_pick(rng), 0
+    pick, jump_ms, period_ms = draw_pick(rng), 0, 1
     if jumps:
         (length,) = rng.choices(list(JUMPS_MS), list(JUMPS_MS.values()))
         jump_ms = rng.randint(*length) * rng.choice((1, 1, -1))  # what ends too early does more harm
-    return {"pick": pick, "share": share, "jump_ms": jump_ms}
+        period_ms = round(2 ** rng.uniform(0, PERIOD_BITS))
+    return {"pick": pick, "share": share, "jump_ms": jump_ms, "period_ms": period_ms}

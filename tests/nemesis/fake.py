@@ -79,7 +79,8 @@ class FakeCluster:
         self.skewed: dict[str, float] = {}
         self.gains = 1.0
         self.listed = set(self.nodes)
-        self.clock_reads = 7
+        self.clock_reads, self.true_reads = 7, 3
+        self.files, self.starts_empty, self.expels_alone, self.leader_deadline_s = 2, True, False, 2.0
 
     def actions(self):
         return {"compact": (lambda node: None, ["node"])}
@@ -316,7 +317,21 @@ class FakeCluster:
         self.calls.append(("unrot", node))
         return {node: {"pid": self.pids[node], "ended": True, "was_read": self.reads}}
 
-    async def remove_node(self, node: str) -> Facts:
+    async def ask_to_remove(self, node: str, asked: Sequence[str]) -> str:
+        self.calls.append(("ask", node, tuple(asked)))
+        return "" if 2 * len(asked) > len(self.nodes) or self.expels_alone else "no majority"
+
+    async def wipe(self, node: str) -> Facts:
+        self.calls.append(("wipe", node))
+        self.damaged.add(node)
+        return {"files": self.files}
+
+    async def start_wiped(self, node: str) -> Facts:
+        if self.starts_empty:
+            await self.start_nodes([node])
+        return {"runs": self.starts_empty, "said": "no log"}
+
+    async def remove_node(self, node: str, disturbed: Any = None) -> Facts:
         self.calls.append(("remove", node))
         before = self._members()
         self.states[node] = "X"
@@ -324,7 +339,7 @@ class FakeCluster:
         gone = {"pid": self.pids[node], "gone": True}
         return {node: gone | {"before": before, "members": self._members()}}
 
-    async def add_node(self, node: str) -> Facts:
+    async def add_node(self, node: str, disturbed: Any = None) -> Facts:
         self.calls.append(("add", node))
         before = self._members()
         facts = await self.start_nodes([node])
@@ -344,10 +359,14 @@ class FakeCluster:
         self.skewed[node] = jump_ms / 2000
         return {node: {"pids": [self.pids[node]]}}
 
+    async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
+        return await self.jump(node, jump_ms)
+
     async def unskew(self, node: str) -> Facts:
         self.calls.append(("unskew", node))
         gained_ms = 2000.0 * self.skewed.pop(node) * self.gains
-        return {node: {"true_ms": 2000.0, "gained_ms": gained_ms, "reads": self.clock_reads}}
+        reads = {"reads": self.clock_reads, "true_reads": self.true_reads}
+        return {node: {"true_ms": 2000.0, "gained_ms": gained_ms, **reads}}
 
     def _counts(self, links: Sequence[Link]) -> Facts:
         facts: Facts = {}

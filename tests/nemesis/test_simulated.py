@@ -24,6 +24,7 @@ TRIGGER: dict[str, Any] = {"most": 1, "down_ms": 40, "lose_unsynced": True, "sti
 DEPOSED: dict[str, Any] = {"while_ms": 10, "lose_unsynced": True}
 DISK: dict[str, Any] = {"of": "leader", "times": 20}
 SLOW_ACK: dict[str, Any] = {"before_ms": 20, "late_ms": 30}
+STROBE = step("clock", "strobe-one", jump_ms=500, period_ms=8)
 CHURN: dict[str, Any] = {"after_ms": 50, "for_ms": 400}
 
 
@@ -71,6 +72,9 @@ OF_PROCESSES = [
     *(step("disk", target, **DISK) for target in ("errors", "full")),
     step("bit-rot", "one"),
     step("membership", "leader"),
+    *(step("membership-partition", target) for target in ("minority", "majority")),
+    step("wipe", "one", pick=0.5),
+    STROBE,
     *(step("clock", target, share=0, jump_ms=-500) for target in ("jump-leader", "jump-one")),
 ]
 
@@ -133,6 +137,10 @@ def links(*nodes: str) -> list[tuple[str, str]]:
             "the clock gained -200 ms; expected -400 ms",
         ),
         (step("clock", "jump-leader", jump_ms=9000), {"clock_reads": 0}, f"{A} did not read its clock"),
+        (STROBE, {"true_reads": 0}, "saw only the wrong time"),
+        (STROBE, {"true_reads": 7}, "saw only the true time"),
+        (step("wipe", "one", pick=0.5), {"files": 0}, "it lost nothing"),
+        (step("membership-partition", "minority"), {"mute": links(*NODES)}, "no byte was held back"),
     ],
 )
 def test_without_proof_it_took_no_effect(asked: Step, spoil: dict[str, Any], said: str) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
@@ -156,6 +157,56 @@ def test_no_node_is_removed_while_another_one_is_missing() -> None:
     heal(cluster, KILL)
     assert inject(cluster, removal).took_effect
     assert heal(cluster, removal).took_effect
+
+
+@pytest.mark.parametrize(("node", "asked"), [(A, (B, C)), (B, (A,))])
+def test_during_a_partition_the_other_side_is_asked_to_remove_a_node(node, asked) -> None:
+    cluster, removal = FakeCluster(), replace(step("membership", "one", 4), aim=node)
+    assert inject(cluster, CUT).nodes == (A,)
+    assert inject(cluster, removal).took_effect
+    assert cluster.calls[-1] == ("ask", node, asked)
+    heal(cluster, CUT)
+    assert heal(cluster, removal).took_effect
+    assert ("add", node) in cluster.calls
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_a_minority_that_agrees_is_asked_until_it_is_a_majority_of_the_rest(size) -> None:
+    cluster, change = FakeCluster([f"n-{it}" for it in range(size)]), step("membership-partition", "majority")
+    cluster.expels_alone = True
+    minority = inject(cluster, change).nodes
+    assert heal(cluster, change).took_effect
+    added = {call[1] for call in cluster.calls if call[0] == "add"}
+    assert size - len(added) == 2 * len(minority) - 1 and added.isdisjoint(minority)
+
+
+@pytest.mark.parametrize("size", [3, 4, 5])
+def test_only_a_minority_is_ever_wiped(size) -> None:
+    cluster = FakeCluster([f"n-{it}" for it in range(size)])
+    cluster.capabilities -= {"elections"}
+    for number in range(size):
+        wipe = step("wipe", "one", number, pick=number / size)
+        inject(cluster, wipe)
+        assert heal(cluster, wipe).took_effect
+    assert len(cluster.damaged) == (size - 1) // 2
+
+
+def test_a_node_keeps_its_files_unless_the_others_serve_without_it() -> None:
+    cluster, wipe = FakeCluster(), step("wipe", "one", pick=0.5)
+    in_force(cluster).succeeded = lambda: 0
+    inject(cluster, wipe)
+    assert "so it kept its files" in heal(cluster, wipe).summary
+    assert not cluster.damaged and cluster.states[B] == "S"
+
+
+@pytest.mark.parametrize("can_join", [False, True])
+def test_a_wiped_node_that_refuses_is_added_again_or_ends_the_faults(can_join) -> None:
+    cluster, wipe = FakeCluster(), step("wipe", "one", pick=0.5)
+    cluster.starts_empty = False
+    cluster.capabilities -= set() if can_join else {"members"}
+    inject(cluster, wipe)
+    healed = heal(cluster, wipe)
+    assert (healed.took_effect, healed.is_last, ("add", B) in cluster.calls) == (True, not can_join, can_join)
 
 
 class Throttled(Versioned):

@@ -18,7 +18,7 @@ from crosswind.system.loading import word_of
 from tests.required import lacking
 from tests.systems import feed
 from tests.systems.stores import described as stores
-from tests.systems.stores import operated, snapshots
+from tests.systems.stores import operated, replaced, snapshots
 
 INJECT_S, HEAL_S = 1.0, 3.0
 FIRST = {"pick": 0.0}  # chooses node-1
@@ -62,6 +62,8 @@ CRASH_POINT = Scene("set", "crash-point", "all", AT_POINT, nodes=1, needs="disk"
 ONE_HARM = {f"crash-point-{harm}" for harm in ("kill", "power", "stall", "error")}
 LASTING_ROT = Scene("set", "bit-rot", "flip-lead", needs="disk")
 MEMBERSHIP = Scene("set", "membership", "one")
+MEMBERS_APART = Scene("register", "membership-partition", "majority")
+WIPE = Scene("register", "wipe", "one")
 MAINTENANCE = Scene("watch", "maintenance", "one", FIRST | {"action": "compact", "seed": 0}, nodes=1)
 UPGRADE = Scene("set", "upgrade", "one", FIRST | {"to": "next"})
 SLOW_NODE = Scene("set", "slow-node", "one", FIRST | {"share": 0.01}, nodes=1)
@@ -100,6 +102,8 @@ BROKEN = [
     (CRASH_POINT, snapshots.Snapshots, snapshots.TrimsFirst, LOST),
     (LASTING_ROT, stores.Adopts, stores.DropsDamagedEnd, LOST),
     (MEMBERSHIP, stores.Shards, stores.NoHandover, LOST),
+    (MEMBERS_APART, replaced.Roster, replaced.ExpelsAlone, STALE),
+    (WIPE, stores.Adopts, replaced.BootstrapsAlone, STALE),
     (MAINTENANCE, feed.Feed, feed.ForgetsWatchers, {"stalled-watch"}),
     (UPGRADE, operated.TwoVersions, operated.MisreadsOldMessages, LOST | UNEXPECTED),
     (SLOW_NODE, stores.Setsid, operated.SlowMeansFailed, UNEXPECTED),

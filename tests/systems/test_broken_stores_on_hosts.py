@@ -52,7 +52,7 @@ COMBINED = {"churn", "slow-ack", "deposed", "bare-majority", "rotate", "crash-po
 COMBINED |= {"upgrade", "slow-node"}
 # Hosts harm processes and disks with the same code as local processes do. Of these, the gate runs only KILL_ALL,
 # PAUSE, CLOCK and POWER_OFF here: one for each way in which that code reaches into a host.
-SHARED = {"stop", "disk", "bit-rot", "membership", "maintenance"}
+SHARED = {"stop", "disk", "bit-rot", "membership", "membership-partition", "wipe", "maintenance"}
 
 
 def is_at_night(scene):

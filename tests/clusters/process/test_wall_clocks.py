@@ -59,8 +59,8 @@ class Routines:
         self.gettimeofday = ctypes.CFUNCTYPE(word, pointer, pointer)(start + labels["gettimeofday"])
         self.time = ctypes.CFUNCTYPE(word, pointer)(start + labels["time"])
 
-    def set(self, jump_ns: int, since_ns: int, share: float) -> None:
-        words = vdso.words(jump_ns, since_ns, share, self.at, mmap.PAGESIZE)
+    def set(self, jump_ns: int, since_ns: int, share: float, period_ns: int = 0) -> None:
+        words = vdso.words(jump_ns, since_ns, share, self.at, mmap.PAGESIZE, period_ns)
         self.memory[: len(words)] = words
 
 
@@ -102,6 +102,15 @@ def test_what_programs_are_shown(jump_ns: int, share: float, ago_ns: int) -> Non
     before_ns = expected_ns()
     assert of.time(ctypes.byref(whole)) == whole.value
     assert (before_ns - slack_ns) // 10**9 <= whole.value <= (expected_ns() + slack_ns) // 10**9
+
+
+@given(st.integers(0, 1000))
+def test_a_clock_that_flickers_is_true_in_every_second_period(periods: int) -> None:
+    of, hour_ns = routines(), 3600 * 10**9
+    of.set(10**15, time.time_ns() - periods * hour_ns - 1, 0.0, hour_ns)
+    assert of.time(None) == pytest.approx(time.time() + (0 if periods % 2 else 10**6), abs=60)
+    said = dict(zip(vdso.WORDS, struct.unpack_from(f"<{len(vdso.WORDS)}q", of.memory), strict=True))
+    assert (said["reads"], said["true_reads"]) == (1, periods % 2)
 
 
 def test_other_clocks_are_true_and_nothing_is_written_to_nowhere() -> None:

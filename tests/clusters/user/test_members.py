@@ -9,8 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from crosswind._polling import until
 from crosswind.clusters.user.backends.local import SystemCluster
-from crosswind.system.interface import Node
+from crosswind.system.interface import Node, Start
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="a user's own system needs Linux")
 NAMES = ["node-1", "node-2", "node-3"]
@@ -79,6 +80,58 @@ def test_a_node_leaves_and_joins_without_its_files(system: type[Club], refused: 
     asyncio.run(change())
     assert "old" not in (tmp_path / "node-2" / "node-2.told").read_text()
     assert (tmp_path / "node-1" / "old").exists()
+
+
+class Led(Club):
+    """Only the leader takes requests, also for its own removal."""
+
+    failover_s = 1.0
+
+    def leads(self, node: Node) -> bool:
+        return node.name == "node-2"
+
+    def remove(self, node: Node, other: Node) -> None:
+        if node.name in self.voters and not self.leads(other):
+            raise OSError("not the leader")
+        self.voters.discard(node.name)
+
+
+class Linked(Club):
+    def start(self, node: Node, nodes: Sequence[Node]) -> Start:
+        return Start(["sh", "-c", "ln -s ../outside link; exec sleep 60"], files={"settings": ""})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["node-1", "node-2"])
+def test_a_node_leaves_alive_if_only_the_leader_takes_the_request(name: str, tmp_path: Path) -> None:
+    async def remove() -> None:
+        cluster = SystemCluster(Led, 1, NAMES, data_dir=tmp_path)
+        await cluster.start()
+        try:
+            assert (await cluster.remove_node(name))[name]["refused"] == ""
+        finally:
+            await cluster.stop()
+
+    asyncio.run(remove())
+
+
+@pytest.mark.slow
+def test_a_wipe_follows_no_link_and_counts_only_what_the_node_wrote(tmp_path: Path) -> None:
+    async def wipe() -> None:
+        cluster = SystemCluster(Linked, 1, NAMES, data_dir=tmp_path)
+        await cluster.start()
+        try:
+            assert await until((tmp_path / "node-1" / "link").exists, 60, 0.01)
+            await cluster.kill(["node-1"], lose_unsynced=False)
+            assert await cluster.wipe("node-1") == {"files": 0}
+        finally:
+            await cluster.stop()
+
+    (tmp_path / "outside").mkdir()
+    (tmp_path / "outside" / "data").touch()
+    asyncio.run(wipe())
+    assert {it.name for it in (tmp_path / "node-1").iterdir()} <= {"stdout.log", "stderr.log"}
+    assert (tmp_path / "outside" / "data").exists() and (tmp_path / "node-2" / "settings").exists()
 
 
 def test_only_systems_that_say_how_have_this_fault() -> None:

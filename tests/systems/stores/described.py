@@ -24,9 +24,9 @@ def unix_name(node):
     return f"\0store-{node.listen['store']}"
 
 
-def ask(node, request, timeout_s=5):
+def ask(node, *request, timeout_s=5):
     with contextlib.closing(Connection(node.listen["store"], timeout_s)) as connection:
-        return connection.ask(request)
+        return connection.ask(*request)
 
 
 class Closed(ConnectionError):
@@ -108,6 +108,17 @@ class Quorum:
 
 class GoesOnAlone(Quorum):
     bug = "goes-on-alone"
+
+
+class SilentPeersMeanFailed(Quorum):
+    """A node tells its client that a write has failed if the replies of its peers are lost."""
+
+    bug = "silent-peers-mean-failed"
+
+    class Client(Quorum.Client):
+        def add(self, element):
+            if self.ask("write", -element, 0) == "failed":
+                raise Fail("no peer has it")
 
 
 class StuckAfterRestart(Hopeless, Quorum):

@@ -135,9 +135,15 @@ class Node:
         )  # read in any case, as for a log line: a wrong clock that is never read is no fault
         if self.bug != "wall-clock":
             stamp = time.monotonic_ns()
-        await self.quorum(self.settings.writes, "put", [[key, stamp, value]])
+        try:
+            await self.quorum(self.settings.writes, "put", [[key, stamp, value]])
+        except TimeoutError:
+            if self.bug == "silent-peers-mean-failed":
+                return "failed"
+            raise
         if self.bug == "answers-late":
             await asyncio.sleep(0.05)
+        return None
 
     async def read(self, key):
         entries = await self.latest(key)

@@ -1,0 +1,44 @@
+"""Members: after a change, all nodes that answer come to list the same members (nemesis/operator/membership.py)."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+
+from crosswind.checkers.history import History
+from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
+from crosswind.checkers.verdict import Anomaly, Verdict, conclude
+from crosswind.checkers.words import NS_PER_S, count
+
+NAME = "members"
+
+
+def members(history: History) -> Verdict:
+    changes = [fault for fault in history.faults() if "members" in fault.does.harms]
+    anomalies, unknown = [], []
+    for fault in changes:
+        for found in fault.evidence.get("disagreements", ())[:1]:
+            said = (
+                f"{found['for_s']:g} s (catch_up_s) after {found['node']} was {found['change']}, with no other fault"
+                f" in force, the nodes still disagreed about the members: {_tell(found['members'])}"
+            )
+            until_ns, limit_ns = found["time_ns"], int(found["for_s"] * NS_PER_S)
+            if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
+                unknown.append(f"{TOO_SLOW}: {said}")
+            else:
+                anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
+    proven = count(sum(fault.took_effect for fault in changes), "replacement")
+    return conclude(
+        NAME,
+        f"the nodes agreed about the members after {proven}",
+        anomalies=anomalies,
+        unknown=unknown,
+        evidence={"host_too_slow": only_too_slow(unknown)},
+    )
+
+
+def _tell(lists: Mapping[str, Sequence[str]]) -> str:
+    nodes = defaultdict(list)
+    for node, listed in lists.items():
+        nodes[", ".join(listed)].append(node)
+    return "; ".join(f"[{listed}] at {' and '.join(at)}" for listed, at in nodes.items())

@@ -1,0 +1,122 @@
+"""Starts a member again with an empty data directory, as after a lost disk. Nothing tells it to join the cluster.
+
+The node may refuse to start, but no answer may be wrong. Two rules keep the fault within what a replicated system can
+survive. The files go only after the others have served without the node, so a majority has all that the node had
+acknowledged. And since nothing tells when a node has caught up, it counts as lost from then on, and only a minority
+may be lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Protocol
+
+from crosswind._polling import until
+from crosswind.nemesis.base import BaseNemesis
+from crosswind.nemesis.disk.lasting_rot import KnowsDamage, candidates
+from crosswind.nemesis.does import Does
+from crosswind.nemesis.evidence import ended
+from crosswind.nemesis.in_force import in_force
+from crosswind.nemesis.nemesis import CanChangeMembers, Evidence, Facts, Step
+from crosswind.nemesis.operator.membership import LENGTHS, UNWELL, WEIGHTS, can_spare
+from crosswind.nemesis.process.kill import GAP_S
+from crosswind.nemesis.process.outages import take_down
+from crosswind.nemesis.states import serving
+from crosswind.nemesis.targets import FREE_DEADLINE_S, POLL_S, Chosen, choose_nodes, drawn
+
+# The others must serve within so many times the wait for a leader: votes may split, and clients must time out first.
+PATIENCE = 4
+
+
+class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
+    """Only a cluster with the capability "members" may be asked to change them."""
+
+    async def wipe(self, node: str) -> Facts:
+        """Delete the files of a node that is down. It is one of `damaged_nodes` until it is added as a new member.
+        Facts: {"files": how many of them the node had written}."""
+
+    async def start_wiped(self, node: str) -> Facts:
+        """Start the node, and wait until it answers or ends. Facts: {"runs": bool, "said": its last line if not}."""
+
+
+class Wipe(BaseNemesis):
+    name = "wipe"
+    does = Does({"data", "processes"}, restarts=True, outage=True, opt_in=True)
+    needs = frozenset({"kill", "wipe"})
+    aimable = True
+    min_nodes = 3  # the others still have the data
+    weights = WEIGHTS
+    lengths, gap_s = LENGTHS, GAP_S
+
+    async def inject(self, cluster: CanWipe, step: Step) -> Evidence:
+        force = in_force(cluster)
+        chosen = await _choose(cluster, step)
+        killed = await take_down(
+            cluster, step, chosen, "killed", lambda nodes: cluster.kill(nodes, lose_unsynced=False)
+        )
+        if not killed.took_effect:
+            return killed
+        (node,) = killed.nodes
+        force.injected[step.number] = ended(killed, {}, [f"the files of {node} were not deleted"], "")
+        if await _is_served_without(cluster, killed.nodes):
+            wiped = await cluster.wipe(node)
+            nothing = f"{node} had written no file into node.directory, so it lost nothing"
+            how = f"the others served without it; deleted its files ({wiped['files']:,})"
+            evidence = ended(killed, {"wiped": wiped}, [] if wiped["files"] else [nothing], how)
+        else:
+            evidence = ended(
+                killed, {}, [f"the others did not serve without {node}, so it kept its files"], ""
+            )
+        force.injected[step.number] = evidence
+        return evidence
+
+    async def undo(self, cluster: CanWipe, step: Step, begun: Evidence) -> Evidence:
+        """Start the node. If it refuses, add it as a new member, as an operator would, where the system says how."""
+        (node,), force = begun.nodes, in_force(cluster)
+        if "wiped" not in begun.facts:
+            await cluster.start_nodes([node])
+            force.hear([node], "down")
+            return begun
+        started = await cluster.start_wiped(node)
+        facts, how = {"started": started}, "it runs again, without data"
+        is_lost = not started["runs"] and "members" not in cluster.capabilities
+        if not started["runs"]:
+            how = f"it refused to start ({started['said']}), and "
+            how += "stays down" if is_lost else "was added as a new member"
+        if not (started["runs"] or is_lost):
+            facts["added"] = await cluster.add_node(node)
+        if not is_lost:
+            force.hear([node], "down")
+        # With a node lost, the next fault could be one too many.
+        return replace(ended(begun, facts, [], how), is_last=is_lost)
+
+
+async def _choose(cluster: CanWipe, step: Step) -> Chosen:
+    """Wait until the others can be expected to serve. Choose the target, or else a node that may be lost."""
+    force = in_force(cluster)
+
+    def is_time() -> bool:
+        return can_spare(cluster, step.aim) and (not force.cut or step.aim in cluster.nodes)
+
+    if not await until(is_time, FREE_DEADLINE_S, POLL_S):
+        return Chosen((), UNWELL)
+    chosen = await choose_nodes(cluster, step.target, step.options["pick"], aim=step.aim)
+    if {*chosen.nodes} <= {*(among := candidates(cluster, step.aim))}:
+        return chosen
+    return Chosen(drawn(among, step.options["pick"], 1), "only a minority of a role may lose its data")
+
+
+async def _is_served_without(cluster: CanWipe, away: Collection[str]) -> bool:
+    """Wait until another node leads and clients are served. A script has no load, and so decides that itself."""
+    succeeded, within_s = in_force(cluster).succeeded, PATIENCE * cluster.leader_deadline_s
+
+    async def is_led() -> bool:
+        return "elections" not in cluster.capabilities or await cluster.leader() not in (None, *away)
+
+    has_leader: bool = await until(is_led, within_s, POLL_S)
+    if not has_leader:
+        return False
+    await asyncio.sleep(POLL_S)  # replies that the node sent before its end must not count
+    return succeeded is None or await serving(succeeded, within_s)

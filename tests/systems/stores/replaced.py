@@ -1,0 +1,47 @@
+"""Stores whose nodes lose their files, or are replaced. Each correct one is followed by its broken twins."""
+
+import json
+
+from tests.systems.stores.described import SERVER, Adopts, Hopeless, ask
+
+
+class Roster(Adopts):
+    """A majority decides who is a member."""
+
+    def start(self, node, nodes):
+        *python, _, settings = super().start(node, nodes)
+        return [*python, SERVER.with_name("member_server.py"), settings]
+
+    def members(self, node):
+        return ask(node, "members")
+
+    def remove(self, node, other):
+        ask(other, "expel", node.name)
+
+    def add(self, node, other):
+        ask(other, "admit", node.name)
+
+
+class ExpelsAlone(Hopeless, Roster):
+    bug = "expels-alone"
+
+
+class KeepsOldMembers(Hopeless, Roster):
+    bug = "keeps-old-members"
+
+
+class RefusesWithoutFiles(Hopeless, Adopts):
+    """A node knows that it has run before, and so does not start from an empty directory."""
+
+    def start(self, node, nodes):
+        is_wiped = node.first_start and node.pid
+        return ["sh", "-c", "echo my log is gone; exit 1"] if is_wiped else super().start(node, nodes)
+
+
+class BootstrapsAlone(Hopeless, Adopts):
+    """A node takes an empty directory for the order to found a cluster of its own."""
+
+    def start(self, node, nodes):
+        *command, settings = super().start(node, nodes)
+        alone = {"links": {}, "data": [], "reads": 1, "writes": 1} if node.first_start and node.pid else {}
+        return [*command, json.dumps(json.loads(settings) | alone)]
