@@ -61,6 +61,7 @@ _NAMES = {
     "A connected majority makes progress": """no-progress no-leader unanswered slow-follower recovery
         availability""",
     "Every node serves again once the faults are over": "node-stuck no-recovery",
+    "All nodes come to agree about the members": "members-disagree members",
     "Memory does not grow with the number of requests": "memory-leak",
     "Processes end only when a fault ends them": "node-died unexpected-exit exits",
     "No node logs a line that its class forbids": "log-pattern logs",

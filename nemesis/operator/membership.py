@@ -80,12 +80,12 @@ class Membership(BaseNemesis):
 
         return await take_down(cluster, step, chosen, "removed", remove, _not_removed, _tell)
 
-    async def undo(self, cluster: _CanSplit, step: Step, note: Evidence | _Apart) -> Evidence:
+    async def undo(self, cluster: _CanSplit, step: Step, begun: Evidence | _Apart) -> Evidence:
         force = in_force(cluster)
-        if isinstance(note, _Apart):
-            begun, leaving = await _reunite(cluster, note), note.leaving
+        if isinstance(begun, _Apart):
+            leaving, begun = begun.leaving, await _reunite(cluster, begun)
         else:
-            begun, leaving = note, [*note.nodes]
+            leaving = [*begun.nodes]
         facts: Facts = {}
         for node in leaving:
             force.silence([node], "down")

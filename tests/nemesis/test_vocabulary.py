@@ -23,7 +23,11 @@ ENTRIES: list[tuple[str, Any, Any]] = [
     *(("workloads", name, entry) for name, entry in WORKLOADS.items()),
 ]
 # Faults that differ only in the arguments of their class are in its file.
-SHARED_FILES = {"MembershipInPartition": "membership", "PacketNemesis": "packets", "ServiceNemesis": "services"}
+SHARED_FILES = {
+    "MembershipInPartition": "membership",
+    "PacketNemesis": "packets",
+    "ServiceNemesis": "services",
+}
 
 
 def modules_in(room: str) -> list[Any]:
