@@ -39,6 +39,7 @@ nav:
       - docs/applications.md
       - docs/races.md
       - docs/your-system.md
+      - docs/your-history.md
   - How-to:
       - docs/ci.md
       - docs/hunt.md

@@ -36,6 +36,7 @@ from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import SCHEMA, Run, load
 from crosswind.reports.terminal.text import findings_of, story
 from crosswind.workloads import WORKLOADS
+from scripts.tables import MARKER, refreshed
 
 DOCS = Path(__file__).resolve().parents[1] / "docs"
 FOUND = DOCS / "found"
@@ -217,8 +218,12 @@ def faults_page() -> str:
     """Return the page with its table of backends as it should be."""
     text = (DOCS / "faults.md").read_text(encoding="utf-8")
     return re.sub(
-        r"^\| fault \|.*?\n(?!\|)", lambda _: faults_table(), text, count=1, flags=re.MULTILINE | re.DOTALL
+        r"^\| fault \| your.*?\n(?!\|)", lambda _: faults_table(), refreshed(text), count=1, flags=re.MULTILINE | re.DOTALL
     )
+
+
+def page_with_tables(page: Path) -> str:
+    return refreshed(page.read_text(encoding="utf-8"))
 
 
 def main() -> None:
@@ -238,6 +243,11 @@ def main() -> None:
 
 
 PAGES: dict[str, Callable[[], str]] = {
+    page.name: partial(page_with_tables, page)
+    for page in sorted(DOCS.glob("*.md"))
+    if MARKER.search(page.read_text(encoding="utf-8"))
+}
+PAGES |= {
     "found.md": found_page,
     "workloads.md": workloads_page,
     "faults.md": faults_page,

@@ -55,6 +55,25 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
 
     parts: called anew for each pass, gives the operations as witness_kernels.Calls, in one part or more
     keys, elements: how many lists there are, and how many numbers of elements
+
+    Here list 0 gets the elements 0 and 1. The second append crashed, and a read shows both:
+
+        import numpy as np
+        from crosswind.checkers.linear.witness import explained_by_log
+        from crosswind.checkers.linear.witness_kernels import NEVER, Calls
+
+        calls = Calls(
+            begin=0,
+            append=np.array([1, 1, 0], np.uint8),
+            key=np.array([0, 0, 0], np.int32),
+            element=np.array([0, 1, -1], np.int32),
+            witness=np.array([1, -1, 2]),
+            invoked=np.array([0, 2, 3]),  # places in the order of all invocations and returns
+            returned=np.array([1, NEVER, 4]),
+            first=np.array([0, 0, 0, 2]),
+            contents=np.array([0, 1], np.int32),
+        )
+        found = explained_by_log(lambda: [calls], keys=1, elements=2)
     """
     from crosswind.checkers.linear import witness_kernels as kernels
 

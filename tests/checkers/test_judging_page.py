@@ -1,4 +1,4 @@
-"""docs/judging.md: its examples do what it says, and its tables are those of the registry."""
+"""The pages on judging: their examples do what they say, and their tables are those of the registry."""
 
 from __future__ import annotations
 
@@ -7,18 +7,20 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from textwrap import dedent
 from types import SimpleNamespace
 from typing import Any, ClassVar
 
 import pytest
 
 from crosswind.checkers.judging import JUDGES, OPTIONS
+from crosswind.checkers.linear.witness import explained_by_log
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.recording import Recording
 from crosswind.system.interface import Fail
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "judging.md").read_text(encoding="utf-8")
+PAGE = "".join((ROOT / "docs" / it).read_text(encoding="utf-8") for it in ("your-history.md", "judging.md"))
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 
 
@@ -114,7 +116,7 @@ def test_a_refused_operation_has_not_happened() -> None:
 
 def test_arrays() -> None:
     example: dict[str, Any] = {}
-    exec(block("python", "explained_by_log"), example)
+    exec(dedent(explained_by_log.__doc__.partition("shows both:")[2]), example)
     assert example["found"].validity is Validity.YES
     calls, lost = example["calls"], example["np"].array([0, 0, 0, 0])
     found = example["explained_by_log"](
@@ -130,12 +132,12 @@ def rows(heading: str) -> list[list[str]]:
 
 
 def test_every_model_has_a_row() -> None:
-    assert {*JUDGES} <= {cells[0].strip("`") for cells in rows("\n## Models")}
+    assert {*JUDGES} <= {cells[0].strip("`") for cells in rows("\n## All models")}
 
 
 def test_the_table_of_options_is_the_registrys() -> None:
     found = {
-        re.findall("--[a-z-]+", option)[0]: models for option, _, models in rows("\n### Options of models")
+        re.findall("--[a-z-]+", option)[0]: models for option, _, models in rows("\n## Options of models")
     }
     for name, option in OPTIONS.items():
         expected = {judge.name for judge in JUDGES.values() if name in judge.options}

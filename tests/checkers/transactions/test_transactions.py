@@ -107,6 +107,7 @@ PAGE = Path(__file__).parents[3] / "docs" / "judging.md"
 
 def test_the_page_shows_the_table_of_anomalies() -> None:
     rows = [f"| `{name}` | {meaning} | {models} |" for name, meaning, models in anomaly_table()]
+    rows = [row for row in rows if " closes |" not in row]  # the page explains these suffixes once
     table = "\n".join(
         ["| anomaly | what it is | the weakest models that it rules out |", "|---|---|---|", *rows]
     )
