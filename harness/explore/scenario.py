@@ -67,8 +67,11 @@ class Scenario:
             raise AssertionError(f"the {name} returned False")
 
     def close(self) -> None:
-        self._thread.submit(self._loop.close)
-        self._thread.shutdown(wait=False)
+        try:
+            self._thread.submit(self._loop.close)
+        finally:
+            # After a Ctrl-C within `submit`, Python would wait for the new thread for ever as it exits.
+            self._thread.shutdown(wait=False)
 
     def _await(self, work: Coroutine[Any, Any, object]) -> object:
         loop = self._thread.submit(self._loop.get_loop).result()
