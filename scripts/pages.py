@@ -218,7 +218,11 @@ def faults_page() -> str:
     """Return the page with its table of backends as it should be."""
     text = (DOCS / "faults.md").read_text(encoding="utf-8")
     return re.sub(
-        r"^\| fault \| your.*?\n(?!\|)", lambda _: faults_table(), refreshed(text), count=1, flags=re.MULTILINE | re.DOTALL
+        r"^\| fault \| your.*?\n(?!\|)",
+        lambda _: faults_table(),
+        refreshed(text),
+        count=1,
+        flags=re.MULTILINE | re.DOTALL,
     )
 
 

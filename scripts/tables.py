@@ -79,7 +79,9 @@ def faults(package: str) -> Iterator[Sequence[str]]:
         if kind.__module__.startswith(f"crosswind.nemesis.{package}."):
             does, has_proof, proof = (kind.__doc__ or "").split("\n\n")[0].partition("Proof:")
             if not has_proof:
-                raise ValueError(f"the docstring of {kind.__name__} must end its first paragraph with 'Proof: …'")
+                raise ValueError(
+                    f"the docstring of {kind.__name__} must end its first paragraph with 'Proof: …'"
+                )
             yield f"`{name}`", does, proof
 
 

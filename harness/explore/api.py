@@ -58,13 +58,23 @@ _Disks = AbstractContextManager[NewSubject]
 
 
 class ExplorationFailed(AssertionError):
-    """An exploration did not pass. `result` has its trials."""
+    """Raised by `explore` unless it passes. The message is the summary, and `result` is the `Exploration`.
+
+        with pytest.raises(crosswind.ExplorationFailed) as raised:
+            crosswind.explore(Shop, order)
+        print([trial.name for trial in raised.value.result.failures])
+    """
 
     result: Exploration
 
 
 class IncompleteExploration(UserWarning):
-    """An exploration passed, but did not cover everything."""
+    """The warning of an exploration that has passed, but did not cover everything. Its text says what was left out.
+
+    To fail such a test, make the warning an error:
+
+        warnings.simplefilter("error", crosswind.IncompleteExploration)
+    """
 
 
 @checks_keywords
@@ -94,9 +104,15 @@ def explore(
     jobs: int | Literal["auto"] = 1,
     judge: bool | Rules = False,
 ) -> Exploration:
-    """Run a scenario without faults, then with each fault at each exchange.
+    """Run a scenario without faults, and then again with each fault at each of its exchanges.
 
     Raises `ExplorationFailed` unless it passes. The `app` is an `App`; for a `Program` that runs and ends, a `Command`.
+
+        def order(app, key):
+            app.eventually(lambda: pay(app.address("api"), key))
+            assert charges(app.address("db", direct=True), key) == 1
+
+        crosswind.explore(Shop, order, "all")
 
     system:     what `crosswind.start` takes
     scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async

@@ -27,7 +27,13 @@ _NUMBERS = itertools.count()
 
 
 def new_key() -> str:
-    """Return a key that no run has used, not even with the same seed: a server may outlive the test."""
+    """Return a key that no run has used, not even with the same seed, since a server may outlive the test.
+
+    `explore` gives its scenario such a key. Use this to call the same scenario in a scripted test.
+
+        with crosswind.start(Shop) as app, app.fault("lose-reply", "api", "db", at="COMMIT"):
+            order(app, crosswind.new_key())
+    """
     return f"k{next(_NUMBERS) % 10_000:04}{uuid.uuid4().hex[:8]}"
 
 

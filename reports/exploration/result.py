@@ -207,7 +207,13 @@ class _Gaps:
 
 @dataclass
 class Exploration:
-    """All trials of one scenario."""
+    """The result of `explore`: all trials of one scenario, what they did not cover, and the path of the report.
+
+    `explore` returns it after a pass. Otherwise it is the `result` of the `ExplorationFailed`.
+
+        result = crosswind.explore(Shop, order, "all")
+        assert result.complete, result.left_out
+    """
 
     account: Account = field(default_factory=Account, kw_only=True, repr=False)
     # Python expressions, for the scripted test.
