@@ -58,7 +58,9 @@ _Disks = AbstractContextManager[NewSubject]
 
 
 class ExplorationFailed(AssertionError):
-    """Raised by `explore` unless it passes. The message is the summary, and `result` is the `Exploration`.
+    """Raised by `explore` unless it passes.
+
+    The message is the summary, and the attribute `result` is the `Exploration`.
 
         with pytest.raises(crosswind.ExplorationFailed) as raised:
             crosswind.explore(Shop, order)
