@@ -86,6 +86,7 @@ class Supervisor(Tapping, ProcessVerbs):
         scripted: bool = False,
         external: dict[str, str] | None = None,
         anonymous: Sequence[list[str]] = (),
+        binds_all: Sequence[str] = (),
     ) -> dict[str, Any]:
         """Leases addresses for nodes that are known to everybody by one address each (doors.py), with links
         between every two of them.
@@ -94,7 +95,7 @@ class Supervisor(Tapping, ProcessVerbs):
         harmless: sockets that nodes may use around the links (harmless.py)
         clients:  whether clients have links, and connections have taps
         scripted: name the exchanges, and let no new fault wait for traffic, which a script causes only afterwards
-        external, anonymous: as of Doors
+        external, anonymous, binds_all: as of Doors
         Result: {"real" and "public": {node: {port's name: "ip:port"}}}.
         """
         by_node = any(isinstance(of, dict) for of in ports.values())
@@ -114,6 +115,7 @@ class Supervisor(Tapping, ProcessVerbs):
                 taps=taps if clients else None,
                 external=external,
                 anonymous={(a, b) for a, b in anonymous},
+                binds_all=binds_all,
             )
 
         self._lock_fd, doors = lease_doors(make)

@@ -19,7 +19,7 @@ from crosswind.system.spelling import UNKNOWN, is_close, is_used
 Hook = Callable[..., Any]
 _MAX_VALUE = "max_value_bytes"
 _OF_A_ROLE: tuple[str, ...] = ("start", "ready", "leads", "restart", "parser", "idle_udp", "direct_ports")
-_OF_A_ROLE += ("versions", "can_downgrade", "upgrade_requires", "version_of")
+_OF_A_ROLE += ("versions", "can_downgrade", "upgrade_requires", "version_of", "binds_all")
 
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
@@ -67,6 +67,8 @@ class Description:
     restart: object = None
     parser: Any = None
     idle_udp: bool | None = None
+    # Whether a role may bind its ports on all addresses. The proxies in front of it then take other ports.
+    binds_all: bool | None = None
     direct_ports: Mapping[str, str] | None = None
 
     start: Hook | None = None

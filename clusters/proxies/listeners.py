@@ -105,6 +105,7 @@ class Doors(Routes):
     taps:          for faults on requests and replies; with them, CLIENT has links too
     external:      {node: host} of servers that run already
     anonymous:     the pairs (caller, server) whose connections do not come from the caller's public address
+    binds_all:     the nodes that may bind their ports on all addresses, whose public ports are therefore others
     """
 
     def __init__(
@@ -120,6 +121,7 @@ class Doors(Routes):
         taps: Taps | None = None,
         external: Mapping[str, str] | None = None,
         anonymous: Collection[Pair] = (),
+        binds_all: Collection[str] = (),
     ) -> None:
         self._anonymous, external = anonymous, dict(external or {})
         real_hosts, self._hosts = _hosts(block, 0, ports), _hosts(block, PUBLIC, ports)
@@ -145,7 +147,8 @@ class Doors(Routes):
                 for name, address in addresses.items():
                     if node not in external:
                         listen(real[node][name]).close()  # free?
-                    listener = _in_front(address) if node in external else listen(address)
+                    wanted = (address[0], 0) if node in binds_all else address
+                    listener = _in_front(address) if node in external else listen(wanted)
                     addresses[name] = listener.getsockname()
                     known |= {addresses[name], real[node][name]}
                     self._open(listener, node, real[node][name])

@@ -38,7 +38,7 @@ def run(options: argparse.Namespace) -> int:
     if file.suffix != ".py":
         is_folder = file.name in ("", "..") or os.path.isdir(file)  # noqa: PTH112
         example = file / "mydb.py" if is_folder else file.with_suffix(".py")
-        raise PlanError(f"{file}: expected the name of a Python file, such as {example}, or app.toml")
+        raise PlanError(f"{file}: expected app.toml, or the name of a Python file, such as {example}")
     _write({file: _read(EXAMPLE).replace(EXAMPLE.name, str(file))})
     command = f"pytest --system={file} --workload=register --nemesis=partition,kill"
     print(f"{file} is written, and runs as it is:\n\n  {command}")

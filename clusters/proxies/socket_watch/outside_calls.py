@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 
-from crosswind.clusters.machine.addresses import Address, Pair
+from crosswind.clusters.machine.addresses import NETWORK, Address, Pair
 from crosswind.clusters.proxies.socket_watch import sockets
 from crosswind.clusters.proxies.socket_watch.bypasses import CLOSELY, LOOSELY, WILDCARDS, address_text
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
@@ -151,7 +151,10 @@ def _settings(pid: int) -> str:
 def _names(settings: str, listener: Address) -> bool:
     host, port = listener
     hosts = ("localhost", "127.0.0.1", "[::1]") if host in (*WILDCARDS, "127.0.0.1", "::1") else (host,)
-    before = [f"{re.escape(it)}:" for it in hosts] + ["[\0= ]"] * (port >= _UNUSUAL_PORT)
+    before = [f"{re.escape(it)}:" for it in hosts]
+    # A cluster that runs beside this one has the same ports, so there a number alone says nothing.
+    if port >= _UNUSUAL_PORT and not host.startswith(f"{NETWORK}."):
+        before.append("[\0= ]")
     return str(port) in settings and bool(re.search(rf"(?:{'|'.join(before)}){port}(?![\w.-])", settings))
 
 

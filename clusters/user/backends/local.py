@@ -145,6 +145,7 @@ class SystemCluster(Members, Versions, HasPoints):
             external={name: await _resolved(name, at) for name, at in self.external.items()},
             # Only peers dial back. Others call from 127.0.0.1, which Redis and PostgreSQL admit by default.
             anonymous=[(a, b) for a in self.nodes for b in self.nodes if self.roles[a] != self.roles[b]],
+            binds_all=[name for name in self.nodes if self._of_node[name].binds_all],
         )
 
     async def _use_parsers(self) -> None:
