@@ -1,4 +1,13 @@
-"""What the workloads that can delete have in common."""
+"""What the workloads that can delete have in common.
+
+`register` deletes two of three keys now and then. One of the two is deleted as its last operation, and read again
+after restarts and at the end. A delete writes None.
+
+`set` removes up to a sixth of the elements, old and new, each once. A client removes only what it has added or read
+on its present connection, so that a replica never gets a remove before the add.
+
+A delete with an unknown outcome may take effect at any later time, or never.
+"""
 
 from __future__ import annotations
 

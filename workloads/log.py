@@ -1,4 +1,16 @@
-"""Sends and polls on the partitions of a log, after Jepsen's Kafka workload."""
+"""Sends and polls on the partitions of a log, after Jepsen's Kafka workload.
+
+With `subscribe`, two of three clients are members of the group. Now and then a member is closed. Meanwhile another
+member waits for half a second between its poll and its commit, which shows whether stale members are fenced. A
+member that has aborted a transaction with records is closed too.
+
+After the faults, a marker record is sent to each partition. Three kinds of client poll until they have got the
+markers: one that is assigned all partitions from offset 0; a new member of the group, which shows whether the group
+has skipped records for good; and an assigned one at each node that serves.
+
+An empty poll is recorded as failed. Only operations that send count as service during a fault, since a client may
+answer the others from its own memory.
+"""
 
 from __future__ import annotations
 

@@ -9,6 +9,16 @@ batches, each from one subscription:
     silent_s:  optional; the watcher then waited so long in vain
 
 The log is the union of what publishers and watchers were told. Each batch must be a slice of it.
+
+It reports these anomalies:
+
+- skipped-event: a watcher passed over an event that was acknowledged, or that another watcher got.
+- duplicate-event, old-event: an event came twice, or from before the watcher's position.
+- reordered-event: events came out of order, or their positions contradict real time.
+- conflicting-events: two events have the same position.
+- unexpected-event: the event was never published, or its publish failed.
+- stalled-watch: a subscription was silent for catch_up_s at the end, but a new one was served.
+- lost-event: the final replay ended before a known event.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Looks at the requests and replies of connections, and decides which of them a fault hits."""
+"""Looks at the requests and replies of connections, and decides which of them a fault hits.
+
+A late reply is delivered when its caller sends the next request on that connection, cancels the request, or closes
+the connection. Each of these proves that it has given up. So does the same request on another connection, or a
+reply to a caller of its own; with concurrent calls, that can be another's.
+"""
 
 from __future__ import annotations
 

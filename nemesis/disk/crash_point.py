@@ -1,4 +1,12 @@
-"""Crashes nodes at their disk calls, the least tried call first, as often as the system serves again."""
+"""Crashes nodes at their disk calls, the least tried call first, as often as the system serves again.
+
+Frequent crashes could keep a system from its rare work. So when all known points have been tried, every fifth crash
+under load is followed by a lull of 5 to 40 s, in which only rare and new points count.
+
+One of five faults hits a single node. In the others, all nodes of its role get a second to come to the same point.
+Then a bare majority starts first, with the nodes that were at the point. The rest start when that majority has
+served, or has had its time.
+"""
 
 from __future__ import annotations
 
