@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-checkers bench-first-failure bench-state bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-checkers bench-first-failure bench-state bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -36,6 +36,9 @@ bench-runs: setup ## measure the speed and memory of whole runs on Redis (half a
 
 bench-recall: setup ## hunt known bugs in published versions of etcd, NATS and PySyncObj (some hours)
 	$(BIN)/python -m benchmarks.recall $(BENCH)
+
+bench-raft-store: setup ## hunt ten bugs in a store on hashicorp/raft (needs Go; up to 40 minutes)
+	$(BIN)/python -m benchmarks.raft_store $(BENCH)
 
 bench-checkers: setup ## measure how fast histories are judged, beside Porcupine (needs Go)
 	$(BIN)/python -m benchmarks.checkers $(BENCH)

@@ -104,7 +104,7 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
     else:
         flags = [f"--system={VERSIONS[part][0]}", "--all", f"--time={limit_s:g}", *OPT_IN.get(part, ())]
     began_s = time.monotonic()
-    load = _hunt([*flags, f"--seed={seed}"], env, folder, has_found_all)
+    _, load = hunt_until([*flags, f"--seed={seed}"], env, folder, has_found_all)
     if not (runs := outcomes()):
         raise InstallError(f"the hunt made no run; see {folder / 'output.log'}")
     judged = [it for it in runs if it.is_judged]
@@ -118,8 +118,10 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
     )
 
 
-def _hunt(flags: Sequence[str], env: Mapping[str, str], folder: Path, is_over: Callable[[], bool]) -> float:
-    """Run a hunt until it ends, or interrupt it. Return the machine's mean load average."""
+def hunt_until(
+    flags: Sequence[str], env: Mapping[str, str], folder: Path, is_over: Callable[[], bool]
+) -> tuple[int | None, float]:
+    """Run a hunt until it ends, or interrupt it. Return its exit code if it ended, and the mean load average."""
     loads, command = [os.getloadavg()[0]], [sys.executable, "-m", "crosswind.harness.cli", "hunt", *flags]
     with (
         (folder / "output.log").open("ab") as log,
@@ -133,7 +135,7 @@ def _hunt(flags: Sequence[str], env: Mapping[str, str], folder: Path, is_over: C
         raise KeyboardInterrupt
     if code not in (None, 0, 1, 2, 3):
         raise InstallError(f"it ended with code {code}; see {folder / 'output.log'}")
-    return statistics.mean(loads)
+    return code, statistics.mean(loads)
 
 
 def _offered() -> tuple[int, int]:

@@ -1,0 +1,1 @@
+"""A store on hashicorp/raft with bugs from public reports, and the hunts for them."""

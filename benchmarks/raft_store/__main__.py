@@ -1,0 +1,145 @@
+"""Hunts each bug of a store on hashicorp/raft without a hint, and then the correct store. It needs Go.
+
+make bench-raft-store                                    # every bug once, the correct store thrice: up to 40 minutes
+make bench-raft-store BENCH="no-sync correct --seed 7"   # a choice
+make bench-raft-store BENCH=--directed                   # no hunts: a run aimed at each bug, with and without it
+
+A hunt ends at its first failing run. bugs.go cites the report behind each bug. The runs are kept in build/raft-store.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from benchmarks.raft_store.store import BUG, PROGRAM
+from benchmarks.recall import SEEDS, hunt_until
+from benchmarks.recall_bugs import InstallError
+from crosswind.checkers.cli import duration_s
+from crosswind.reports.hunt.journal import HUNTS, Outcome, read
+from crosswind.reports.stored.record import LATEST, RecordError
+
+HERE = Path(__file__).parent
+SYSTEM = f"--system={HERE / 'store.py'}"
+CORRECT = "correct"
+# {bug: the flags of a run that is aimed at it}
+DIRECTED = {
+    "restore-merges": "--workload=register+set --nemesis=partition",
+    "late-snapshot": "--workload=append --nemesis=kill",
+    "unverified-reads": "--workload=register --nemesis=pause",
+    "no-barrier": "--workload=register --nemesis=kill",
+    "lost-is-refused": "--workload=append --nemesis=partition",
+    "forwards-twice": "--workload=append --nemesis=reset",
+    "no-sync": "--workload=set --nemesis=power-off",
+    "wall-clock-lease": "--workload=register --nemesis=clock,partition",
+    "seeds-again": "--workload=register --nemesis=wipe",
+    "replays-removal": "--workload=register --nemesis=membership",
+}
+DIRECTED_FLAGS = ("--back-to-back", "--rate=300", "--time-limit=25", "--fail-fast")
+ENDINGS = {0: "passed", 1: "failed", 2: "unknown", 3: "vacuous"}
+
+
+def build() -> None:
+    """Compile the store. Raises InstallError."""
+    if not shutil.which("go"):
+        raise InstallError("the store needs Go; install it from https://go.dev/dl")
+    if subprocess.run(["go", "build", "-o", PROGRAM, "."], cwd=HERE, check=False).returncode:
+        raise InstallError("the store did not compile; see above")
+
+
+def _prepare(name: str, bug: str) -> tuple[Path, dict[str, str]]:
+    """Return an empty folder for the runs, and the environment that selects the bug."""
+    folder = PROGRAM.with_name(name)
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir()
+    return folder, {**os.environ, BUG: "" if bug == CORRECT else bug}
+
+
+def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
+    """Return whether a hunt ended as it should, and its row. Every hunt gets the same flags."""
+    folder, env = _prepare(f"{bug}-s{seed}", bug)
+
+    def outcomes() -> list[Outcome]:
+        with contextlib.suppress(RecordError):
+            return read(folder / HUNTS / LATEST)[1]
+        return []
+
+    def first_failed() -> Outcome | None:
+        return next((it for it in outcomes() if it.ending == "no"), None)
+
+    flags = [SYSTEM, "--include=wipe", f"--time-limit={limit_s:g}", f"--seed={seed}"]
+    code, load = hunt_until(flags, env, folder, lambda: first_failed() is not None)
+    failed, runs = first_failed(), outcomes()
+    if failed and failed.failure:
+        runs, result = runs[: runs.index(failed) + 1], f"`{failed.failure.name}`"
+    else:
+        result = "nothing" if code == 0 else f"nothing, exit code {code}"
+    seconds = max((it.at_s for it in runs), default=0)
+    row = [bug, seed, result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{load:.1f}"]
+    return (code == 0 if bug == CORRECT else failed is not None), row
+
+
+def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
+    """Return whether the run for a bug fails with it and passes without it, and its row."""
+    codes, cells = [], []
+    for store in (bug, CORRECT):
+        folder, env = _prepare(f"{bug}-s{seed}-directed-{store}", store)
+        flags = [SYSTEM, *DIRECTED_FLAGS, *DIRECTED[bug].split(), f"--seed={seed}"]
+        began_s = time.monotonic()
+        with (folder / "output.log").open("wb") as log:
+            command = [sys.executable, "-m", "crosswind.harness.cli", "run", *flags]
+            code = subprocess.call(command, cwd=folder, env=env, stdout=log, stderr=log)
+        codes.append(code)
+        cells.append(f"{ENDINGS.get(code, f'exit code {code}')} in {time.monotonic() - began_s:.0f} s")
+    return codes == [1, 0], [bug, seed, f"`{DIRECTED[bug]}`", *cells]
+
+
+def _print(row: list[object]) -> None:
+    print("|", " | ".join(map(str, row)), "|", flush=True)
+
+
+def main() -> int:
+    names = [*DIRECTED, CORRECT]
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
+    parser.add_argument("bugs", nargs="*", metavar="BUG", help=f"default: {' '.join(names)}")
+    parser.add_argument(
+        "--seed", type=int, action="append", help=f"repeatable (default: {SEEDS[0]}; {CORRECT}: {SEEDS})"
+    )
+    parser.add_argument("--time", type=duration_s, default=180.0, help="of one hunt (default 3m)")
+    parser.add_argument("--directed", action="store_true", help="make runs that are aimed at the bugs")
+    parser.add_argument("--build", action="store_true", help="only compile the store")
+    options = parser.parse_args()
+    known = [*DIRECTED] if options.directed else names
+    if not {*options.bugs} <= {*known}:
+        parser.error(f"expected bugs among: {' '.join(known)}")
+    is_right = True
+    try:
+        build()
+        if options.build:
+            return 0
+        columns = (
+            ("run", "with it", "without it") if options.directed else ("found", "after", "faults", "load")
+        )
+        _print(["bug", "seed", *columns])
+        _print(["---"] * (2 + len(columns)))
+        for bug in options.bugs or known:
+            for seed in options.seed or (SEEDS if bug == CORRECT else SEEDS[:1]):
+                as_expected, row = directed(bug, seed) if options.directed else hunt(bug, seed, options.time)
+                is_right &= as_expected
+                _print(row)
+    except InstallError as error:
+        print(error, file=sys.stderr)
+        return 64
+    except KeyboardInterrupt:
+        return 130
+    return 0 if is_right else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
