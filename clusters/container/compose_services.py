@@ -20,6 +20,8 @@ from crosswind.clusters.facts import Facts
 from crosswind.system.description import Description
 
 KINDS = (*SIGNS, "server", "worker", "once")
+# The usual ports of SSH, mail, TLS, gRPC and debuggers.
+NOT_HTTP = frozenset({22, 25, 443, 1025, 2345, 2525, 5005, 5678, 8443, 9229, 9230, 35729, 50051})
 _OF_A_LOGIN = {"port": int, "user": str, "password": str, "database": str}
 _JOB = re.compile(
     r"(.*[-_.])?(migrat(e|ions?|or)|seed(er)?|init|setup|bootstrap|createbuckets?|flyway)([-_.].*)?"
@@ -43,6 +45,7 @@ class Service:
 
     kind:      one of KINDS, or "" if the file does not show it
     ports:     those on which it listens when it is ready. None: its sockets tell
+    is_store:  also if it has no login, since Crosswind cannot read it
     published: {port in the container: port on this machine}
     copies:    what `private_copies.fill` puts into its container
     """
@@ -54,6 +57,7 @@ class Service:
     published: Mapping[int, int] = field(default_factory=dict)
     login: Login | None = None
     copies: Sequence[private_copies.Copy] = ()
+    is_store: bool = False
 
     @property
     def once(self) -> bool:
@@ -131,6 +135,7 @@ def stack_of(
             service = replace(service, kind="server", login=None)
             gaps.append(f"{it.name} ({other}) is a store that Crosswind can neither read nor reset")
         if other or service.login:
+            service = replace(service, is_store=True)
             data |= {*_data_folders(it)}
         elif not service.once:
             gaps += _files(it)
@@ -149,11 +154,14 @@ def stack_of(
 def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
     published = {
         port["target"]: int(str(port["published"]).partition("-")[0])
-        for port in it.said.get("ports", ())
+        for port in sorted(it.said.get("ports", ()), key=lambda port: port["target"] in NOT_HTTP)
         if port.get("protocol", "tcp") == "tcp" and str(port.get("published", 0)) not in ("", "0")
     }
-    kind = corrected.get("kind") or compose_stores.protocol_of(it) or compose_stores.likely_protocol(it)
-    kind = kind or _kind(it)
+    kind = _kind(it)
+    # A job often has a store's image for the sake of its client.
+    if kind != "once" or not (it.said.get("command") or it.said.get("entrypoint")):
+        kind = compose_stores.protocol_of(it) or compose_stores.likely_protocol(it) or kind
+    kind = corrected.get("kind", kind)
     service = Service(it.name, kind, compose_copy.count(it.said), published=published)
     of_login = {key: value for key, value in corrected.items() if key != "kind"}
     if kind in SIGNS:
@@ -166,7 +174,7 @@ def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
 
 
 def _kind(it: Settings) -> str:
-    """Return the kind of a service that is no store."""
+    """Return the kind of a service, unless it is a store."""
     waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
     if any(how.get("condition") == "service_completed_successfully" for how in waits):
         return "once"

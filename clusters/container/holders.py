@@ -122,6 +122,10 @@ class Holders:
             self._janitor = start_janitor(self._slot)
             self._undo = undo.pop_all()
 
+    @property
+    def project(self) -> str:
+        return self._slot.project
+
     def container(self, name: str) -> str:
         """Return the engine's name of a container."""
         return f"{self._slot.project}-{name}-1"

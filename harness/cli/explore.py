@@ -23,7 +23,10 @@ _REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.usage = "crosswind explore FILE [NAME | NAME+NAME ...] [flags] [--record | -- COMMAND ...]"
     parser.add_argument(
-        "file", type=Path, metavar="FILE", help="such as app.toml; `crosswind new app.toml` writes one"
+        "file",
+        type=Path,
+        metavar="FILE",
+        help="a Compose file, or an app.toml; `crosswind new app.toml` writes one",
     )
     parser.add_argument(
         "names",
@@ -56,6 +59,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[],
         metavar="NAME",
         help="a finding that does not fail; repeat the flag",
+    )
+    add = parser.add_argument_group("flags for a Compose file").add_argument
+    add("--may-reach", metavar="HOSTS", help="let services call these hosts outside the copy, in every trial")
+    add(
+        "--no-keep-ports", action="store_true", help="leave the published ports alone; commands then use $URL"
     )
     add = parser.add_argument_group("further flags").add_argument
     add(
@@ -96,13 +104,21 @@ def run(flags: argparse.Namespace) -> int:
         )
     file = read(flags.file)
     file = replace(file, rules=replace(file.rules, known=[*file.rules.known, *flags.known]))
-    own = ("act", "file", "names", "record", "known", "after_dashes")
+    of_compose = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
+    of_compose += ["--no-keep-ports"] if flags.no_keep_ports else []
+    if file.compose:
+        may_reach = [*file.compose.may_reach, *(flags.may_reach or "").replace(",", " ").split()]
+        keep_ports = file.compose.keep_ports and not flags.no_keep_ports
+        file = replace(file, compose=replace(file.compose, may_reach=may_reach, keep_ports=keep_ports))
+    elif of_compose:
+        raise OptionError(f"{of_compose[0]} is only for a Compose file; leave it out")
+    own = ("act", "file", "names", "record", "known", "after_dashes", "may_reach", "no_keep_ports")
     options: dict[str, Any] = {
         name: it for name, it in vars(flags).items() if name not in own and it is not None
     }
 
     def repeat(case: Case) -> str:
-        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options]
+        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_compose
         source = ["--", *command] if command else ["--record"] if flags.record else []
         return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.name, *kept, *source]))
 

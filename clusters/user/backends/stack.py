@@ -221,6 +221,13 @@ class StackCluster(SystemCluster):
         """Stop accepting on a published port, and return its listeners, which the caller must close."""
         return self._forwarding.hand_over(published)
 
+    def compose_variables(self) -> dict[str, str]:
+        """Return the variables that point `docker compose` at the copy."""
+        return {
+            "COMPOSE_FILE": str(self._data_dir / "compose.json"),
+            "COMPOSE_PROJECT_NAME": self._held.project,
+        }
+
     def _hear(self, news: Facts) -> None:
         if "tunnel" in news:
             self._forwarding.hear(*news["tunnel"])

@@ -43,7 +43,7 @@ def order(item: str) -> int:
 
 
 def redeem(code: str) -> int:
-    if not FIXED and not sql("SELECT FROM coupons WHERE code = %s AND NOT used", code):
+    if not FIXED and not sql("SELECT 1 FROM coupons WHERE code = %s AND NOT used", code):
         return 409
     use = f"UPDATE coupons SET used = true WHERE code = %s {'AND NOT used' if FIXED else ''} RETURNING code"
     return (

@@ -33,6 +33,8 @@ class StoreRole:
     store: str
     dump: Path | None = None
     database: str = ""
+    user: str = ""
+    password: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,12 +48,24 @@ class ServiceRole:
     env: Mapping[str, str] = field(default_factory=dict)
 
 
+@dataclass(frozen=True, repr=False)
+class Composed:
+    """The system of a file with `compose`, under the names that `System` documents."""
+
+    compose: Sequence[Path]
+    services: Mapping[str, object]
+    may_reach: Sequence[str]
+    keep_ports: bool
+    start_s: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppFile:
     """The content of an app.toml.
 
     entries: {a role whose requests are recorded: the recorder's port, or 0 for any}. $URL leads to the first
     rules:   all but `prepare`, which needs the running system
+    compose: if it is set, `compose.with_roles` adds the roles, the entries, and their ports on localhost
     """
 
     path: Path
@@ -62,6 +76,8 @@ class AppFile:
     commands: Mapping[str, str]
     rules: Rules
     allow_gaps: bool | str | Sequence[str]
+    compose: Composed | None = None
+    kept_ports: Collection[int] = ()
 
     @property
     def here(self) -> Path:
@@ -88,7 +104,8 @@ class AppFile:
 
 def variable(role: str) -> str:
     """Return the name of the variable that holds a role's address."""
-    return role.upper().replace("-", "_")
+    name = re.sub("[-.]", "_", role.upper())
+    return f"{name}_SERVICE" if role.lower() in _TAKEN else name  # a Compose file may have any name
 
 
 def _is_text(value: object) -> bool:
@@ -116,6 +133,11 @@ _Keys = Mapping[str, tuple[Callable[[Any], object], str]]
 _SECONDS = (_is_seconds, "a number of seconds above 0, such as 0.5")
 _PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
 _SHELL = (_is_text, "a shell command in quotes")
+_OF_COMPOSE: _Keys = {
+    "services": (_is_table, 'lines such as services.jobs = "worker"'),
+    "may_reach": (_is_texts, 'a list of hosts, such as ["mail.example.com"]'),
+    "keep_ports": (lambda it: type(it) is bool, "true or false"),
+}
 KEYS: _Keys = {
     "roles": (_is_table, 'lines such as roles.db = "postgres"'),
     "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
@@ -131,6 +153,8 @@ KEYS: _Keys = {
     "start_s": _SECONDS,
     "entry": (_is_text, 'the name of a role, such as "api"'),
     "front": _PORT,
+    "compose": (lambda it: it and _is_texts(it), 'a Compose file or a list of them, such as "compose.yml"'),
+    **_OF_COMPOSE,
 }
 SERVICE_KEYS: _Keys = {
     "run": _SHELL,
@@ -147,9 +171,9 @@ STORE_KEYS: _Keys = {
 
 
 def read(path: Path) -> AppFile:
-    """Read and check a file. Raises PlanError with one line, which names the key."""
+    """Read and check a file, which may be a Compose file. Raises PlanError with one line, which names the key."""
     try:
-        return _app_file(path, _table(path))
+        return _app_file(path, {"compose": path.name} if path.suffix in (".yml", ".yaml") else _table(path))
     except PlanError as error:
         raise PlanError(f"{path}: {error}") from None
 
@@ -177,12 +201,13 @@ def _table(path: Path) -> dict[str, Any]:
 
 def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     _check("", table, KEYS)
-    if not table.get("roles"):
-        raise PlanError(f"roles: missing; expected {KEYS['roles'][1]}")
-    roles = {name: _role(name, it, path.parent) for name, it in table["roles"].items()}
+    compose = _composed(path, table)
+    if not (compose or table.get("roles")):
+        raise PlanError(f'roles: missing; expected {KEYS["roles"][1]}, or compose = "compose.yml"')
+    roles = {name: _role(name, it, path.parent) for name, it in table.get("roles", {}).items()}
     if len({*map(variable, roles)}) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
-    if not any(isinstance(it, StoreRole) for it in roles.values()):
+    if not (compose or any(isinstance(it, StoreRole) for it in roles.values())):
         raise PlanError('roles: none is a store, so nothing could be judged; add roles.db = "postgres"')
     for name, command in table.get("commands", {}).items():
         # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
@@ -193,8 +218,9 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         _check("commands.", {name: command}, {name: _SHELL})
     services = {name: it for name, it in roles.items() if isinstance(it, ServiceRole)}
     served = [name for name, it in services.items() if it.port]
-    _expect_roles("restart", _listed(table.get("restart", [])), services, "run")
-    _expect_roles("entry", _listed(table.get("entry", [])), served, "port")
+    if not compose:
+        expect_roles("restart", _listed(table.get("restart", [])), services, "`run`")
+        expect_roles("entry", _listed(table.get("entry", [])), served, "`port`")
     entry = table.get("entry") or ("api" if "api" in served else next(reversed(served), None))
     lists = {key: _listed(table.get(key, [])) for key in ("ignore", "cache", "restart", "known")}
     for key, pattern in [(name, it) for name in ("ignore", "cache") for it in lists[name]]:
@@ -215,6 +241,29 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         commands=table.get("commands", {}),
         rules=Rules(**options),
         allow_gaps=table.get("allow_gaps", False),
+        compose=compose,
+    )
+
+
+def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
+    if "compose" not in table:
+        for key in table.keys() & _OF_COMPOSE.keys():
+            raise PlanError(f'{key}: this needs compose = "compose.yml" in place of the roles')
+        return None
+    for key in table.keys() & {"roles", "front"}:
+        raise PlanError(
+            f"{key}: the Compose file has the services and their ports; leave out this or `compose`"
+        )
+    files = [path.absolute().parent / name for name in _listed(table["compose"])]
+    for file in files:
+        if not file.is_file():
+            raise PlanError(f"there is no file {file}")
+    # `docker compose up` adds this file by itself, and it often has the ports and mounts for development.
+    if isinstance(table["compose"], str) and files[0].stem in ("compose", "docker-compose"):
+        files += sorted(files[0].parent.glob(f"{files[0].stem}.override.y*ml"))[-1:]
+    may_reach = _listed(table.get("may_reach", []))
+    return Composed(
+        files, table.get("services", {}), may_reach, table.get("keep_ports", True), table.get("start_s", 300)
     )
 
 
@@ -279,11 +328,11 @@ def _check(prefix: str, table: Mapping[str, object], keys: _Keys) -> None:
             raise PlanError(f"{prefix}{key}: expected {expected}")
 
 
-def _expect_roles(key: str, names: Collection[str], roles: Collection[str], having: str) -> None:
+def expect_roles(key: str, names: Collection[str], roles: Collection[str], having: str) -> None:
     for name in names:
         if name not in roles:
             raise PlanError(
-                f"{key}: {name!r} is no role with `{having}`; there are: {', '.join(roles) or 'none'}"
+                f"{key}: {name!r} is no role with {having}; there are: {', '.join(roles) or 'none'}"
             )
 
 

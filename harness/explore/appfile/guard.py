@@ -6,6 +6,7 @@ import contextlib
 import os
 import re
 from collections.abc import Mapping
+from urllib.parse import quote
 
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import LOAD_A_DUMP, AppFile, variable
@@ -17,6 +18,7 @@ _URL = re.compile(
     r"\b(?P<scheme>(?:jdbc:)?(?P<kind>postgres|postgis|mysql|mariadb|redis|mongodb|amqp)[\w+]*)://"
     r"(?:[^\s/]*@)?(?P<host>[^\s/?]*)"
 )
+_LOCAL = ("localhost", "127.0.0.1")
 _KINDS = {"postgis": "postgres", "mariadb": "mysql"}
 _OF_A_STORE = re.compile(r":(543[2-9]|6432|330[67]|6379|6380|27017|5672)$|PGSQL|mysql|mariadb|redis")
 # Applications load these files by themselves, but a variable of the environment wins over them.
@@ -28,7 +30,10 @@ def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
     scripts = file.scripts() | dict(more)
     for key, text in (*file.settings(), *scripts.items()):
         for url in _URL.finditer(text):
-            if url["host"].strip("\"'") and not re.search(r"[${]", url["host"]):
+            is_kept = url["host"].strip("\"'") in [
+                f"{host}:{port}" for host in _LOCAL for port in file.kept_ports
+            ]
+            if url["host"].strip("\"'") and not re.search(r"[${]", url["host"]) and not is_kept:
                 role = _role_for(file, url["kind"]) or "db"
                 raise PlanError(
                     f"{file.path}: {key}: its {url['kind']} address leads past the roles; write"
@@ -37,7 +42,7 @@ def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
     for key, text in scripts.items():
         for name, role in file.services.items():
             found = re.search(rf"(localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\]):{role.port}\b", text)
-            if found and role.port not in file.entries.values():
+            if found and role.port not in (*file.entries.values(), *file.kept_ports):
                 raise PlanError(
                     f"{file.path}: {key}: {found[0]} is not the copy of {name} that Crosswind starts, and may be"
                     f" your own; write ${variable(name)}"
@@ -72,17 +77,23 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
         "stub": ("http", "", ""),
     }[role.store]
     scheme = scheme.replace("rediss", "redis") or usual
-    if not user:
-        return f"{scheme}://{address}"
+    user, password = quote(role.user or user, safe=""), quote(role.password, safe="")
     if scheme.startswith("jdbc:"):
-        return f"{scheme}://{address}/{database}?user={user}"
-    return f"{scheme}://{user}@{address}/{database}"
+        return f"{scheme}://{address}/{database}?user={user}{password and f'&password={password}'}"
+    login = f"{user}:{password}" if password else user
+    return f"{scheme}://{login and f'{login}@'}{address}{database and f'/{database}'}"
 
 
-def check_calls(app: App) -> None:
+def check_calls(file: AppFile, app: App) -> None:
     """Raise PlanError if a role was seen to call a store that is no role. Its settings may be in any file."""
     for node, address in app.strangers(closely=True):
-        if _OF_A_STORE.search(address):
+        if file.compose:
+            if _OF_A_STORE.search(address) and not file.compose.may_reach:
+                raise PlanError(
+                    f"{node} calls {address}, which is outside the copy and may be your own database; point it at a"
+                    f" service, or consent with --may-reach={address.rpartition(':')[0]}"
+                )
+        elif _OF_A_STORE.search(address):
             raise PlanError(
                 f"{node} calls {address}, which is no role and may be your own database; give it the address of"
                 f' a role, as in env = {{ DATABASE_URL = "$DB_URL" }}. {LOAD_A_DUMP}'

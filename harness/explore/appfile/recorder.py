@@ -11,7 +11,7 @@ import re
 import socket
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from functools import partial
@@ -95,13 +95,13 @@ def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
 
 
 class Recorder:
-    """Records the requests to some roles. listeners: {role: the socket at which its requests arrive}"""
+    """Records the requests to some roles. listeners: {role: the sockets at which its requests arrive}"""
 
     def __init__(
         self,
         app: App,
         stores: Stores,
-        listeners: Mapping[str, socket.socket],
+        listeners: Mapping[str, Sequence[socket.socket]],
         quiet_s: float,
         timeout_s: float,
         on_write: Callable[[Write], object],
@@ -138,7 +138,7 @@ class Recorder:
         }
 
     async def _start(self) -> None:
-        for role, listener in self._listeners.items():
+        for role, listeners in self._listeners.items():
             server = web.Application(client_max_size=MOST_BODY_BYTES)
             server.router.add_route("*", "/{path:[^\0]*}", partial(self._handle, role))
             limits = {"max_line_size": 2**16, "max_field_size": 2**16}
@@ -147,7 +147,8 @@ class Recorder:
             )
             self._runners.append(runner)
             await runner.setup()
-            await web.SockSite(runner, listener).start()
+            for listener in listeners:
+                await web.SockSite(runner, listener).start()
 
     async def _stop(self) -> None:
         async with self._turn:  # a browser may have left before its last request was answered

@@ -42,7 +42,7 @@ def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") ->
     """Return the variables of roles and commands. url: the recorder's, if there is one"""
     env = {"HERE": str(file.here), "PYTHON": sys.executable}
     env |= {variable(name): str(address) for name, address in addresses.items()}
-    for entry in [*file.entries][:1]:
+    for entry in [it for it in file.entries if it in addresses][:1]:
         env["URL"] = url or f"http://{addresses[entry]}"
     for name, role in reversed(file.stores.items()):
         host, port, prefix = addresses[name].host, str(addresses[name].port), variable(name)
@@ -50,10 +50,11 @@ def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") ->
         of_store[f"{prefix}_URL"] = expand(store_url(file, name), env)
         # A client that is given no address reads these, and would otherwise call the developer's server.
         if role.store == "postgres":
-            of_store |= {"PGHOST": host, "PGPORT": port, "PGUSER": "postgres", "PGSSLMODE": "disable"}
+            of_store |= {"PGHOST": host, "PGPORT": port, "PGSSLMODE": "disable"}
+            of_store |= {"PGUSER": role.user or "postgres", "PGPASSWORD": role.password}
             of_store["PGDATABASE"] = role.database or "postgres"
         elif role.store == "mysql":
-            of_store |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": ""}
+            of_store |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": role.password}
         env |= of_store
     return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
 

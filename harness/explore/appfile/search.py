@@ -13,8 +13,9 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.words import count
+from crosswind.clusters.container import holders
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile import guard, roles, shell
+from crosswind.harness.explore.appfile import compose, guard, roles, shell
 from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
 from crosswind.harness.explore.appfile.file import AppFile, variable
 from crosswind.harness.explore.appfile.recorder import Recorder, Write
@@ -45,23 +46,34 @@ def explore_file(
     options:  those of `explore_cases`
     """
     learn_settings(file.scripts())
-    guard.check_texts(file, {"the command after --": " ".join(recorded or ())})
-    commands = shell.Shell(file)
-    rules = replace(file.rules, prepare=commands.prepare)
     with contextlib.ExitStack() as stack:
+        if file.compose:
+            stack.enter_context(holders.keeping())
+            file = compose.with_roles(file)
+        if file.kept_ports and options.get("jobs", 1) != 1:
+            raise PlanError(
+                "--jobs: only one copy can have the published ports; add --no-keep-ports, and use $URL"
+            )
+        guard.check_texts(file, {"the command after --": " ".join(recorded or ())})
+        commands = shell.Shell(file)
+        rules = replace(file.rules, prepare=commands.prepare)
         cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
         if recorded is None:
             cases, url = _of_commands(file, commands, names), ""
         else:
             session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
             cases, url = session.cases, session.url
-        system, options = roles.system(file, url), {"allow_gaps": file.allow_gaps, **options}
+        system, options = file.compose or roles.system(file, url), {"allow_gaps": file.allow_gaps, **options}
         for name, value in guard.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
         return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options).exit_code
 
 
 def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:
+    if file.compose and file.path.suffix != ".toml":
+        raise PlanError(
+            f"{file.path}: say what to explore: `-- COMMAND` records a test or a script, --record your clicks"
+        )
     if not file.commands:
         raise PlanError(
             f'{file.path}: commands: missing; add one, such as commands.pay = "curl -X POST $URL/pay", or record'
@@ -106,9 +118,7 @@ class _Session:
         names: Sequence[str],
     ) -> None:
         self._file, self._commands, self._listeners, self._names = file, commands, listeners, names
-        self._addresses = {
-            variable(role): "{}:{}".format(*it.getsockname()) for role, it in listeners.items()
-        }
+        self._addresses = {role: "{}:{}".format(*it.getsockname()) for role, it in listeners.items()}
         self.url = f"http://{next(iter(self._addresses.values()))}"
         self._command = command
         if command and not self._is_script and "$" not in command[0] and not shutil.which(command[0]):
@@ -121,7 +131,7 @@ class _Session:
         return len(self._command) == 1 and shlex.quote(self._command[0]) != self._command[0]
 
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
-        rules, has_workers = self._file.rules, any(not it.port for it in self._file.services.values())
+        rules, has_workers = self._file.rules, any(not app.node(it).address for it in app.names)
         quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
         def tell(write: Write) -> None:
@@ -131,9 +141,11 @@ class _Session:
                     flush=True,
                 )
 
-        with Recorder(app, stores, self._listeners, quiet_s, rules.timeout_s, tell).recording() as recording:
+        with Recorder(
+            app, stores, self._listen(app), quiet_s, rules.timeout_s, tell
+        ).recording() as recording:
             code = self._run(app) if self._command else self._wait()
-        guard.check_calls(app)
+        guard.check_calls(self._file, app)
         print(
             f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
         )
@@ -167,8 +179,23 @@ class _Session:
             )
         return cases
 
+    def _listen(self, app: App) -> dict[str, list[socket.socket]]:
+        """Return the recorder's sockets. In a Compose file, it takes over the published ports."""
+        served = {role for name, role in app.roles.items() if app.node(name).address}
+        listeners = {role: [it] for role, it in self._listeners.items() if role in served}
+        if not listeners:
+            raise PlanError(
+                f"{self._file.path}: {', '.join(self._listeners)} has no port; name a server as `entry`"
+            )
+        for role, address in compose.published(self._file, app).items():
+            listeners[role] += compose.hand_over(app, address.port)
+            self._addresses[role] = str(address)
+        self.url = f"http://{self._addresses[next(iter(listeners))]}"
+        return listeners
+
     def _run(self, app: App) -> int | None:
-        env = self._commands.variables(app) | self._addresses | {"URL": self.url}
+        env = self._commands.variables(app) | {variable(role): it for role, it in self._addresses.items()}
+        env["URL"] = self.url
         env["FILES"] = str(self._commands.directory(app))
         words = (
             ["bash", "-ec", *self._command]

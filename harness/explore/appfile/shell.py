@@ -15,6 +15,7 @@ from typing import IO
 from crosswind.clusters.machine import process_tree
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile import compose
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.guard import UNSET, check_calls
 from crosswind.harness.explore.appfile.roles import variables
@@ -76,8 +77,9 @@ class Shell:
         self._ups = min(max(it.count("../") for it in file.scripts().values()), len(file.here.parents))
 
     def variables(self, app: App) -> dict[str, str]:
-        served = (name for name in self._file.roles if app.node(name).address)
-        return variables(self._file, {name: app.address(name) for name in served})
+        served = (name for name in dict.fromkeys(app.roles.values()) if app.node(name).address)
+        addresses = {name: app.address(name) for name in served} | compose.published(self._file, app)
+        return variables(self._file, addresses) | (compose.variables(app) if self._file.compose else {})
 
     def directory(self, app: App) -> Path:
         parts = self._file.here.parts
@@ -85,7 +87,7 @@ class Shell:
 
     def prepare(self, app: App) -> None:
         """Fill the commands' folder, and run `prepare`. Raises PlanError."""
-        check_calls(app)
+        check_calls(self._file, app)
         real, shown = self._file.here, self.directory(app)
         shown.mkdir(parents=True, exist_ok=True)
         for _ in range(self._ups + 1):
@@ -100,7 +102,7 @@ class Shell:
                 raise PlanError(
                     f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
                 )
-            check_calls(app)
+            check_calls(self._file, app)
 
     def action(self, name: str) -> Action:
         """Return a command as an action. The judgement adds the HTTP status that the proxies have seen."""
@@ -109,7 +111,7 @@ class Shell:
             code, output, errors = self._run(app, self._file.commands[name], self._file.rules.timeout_s)
             if name not in self._checked:
                 self._checked.add(name)
-                check_calls(app)
+                check_calls(self._file, app)
                 if code in (126, 127):
                     raise PlanError(
                         f"{self._file.path}: commands.{name}: {_last(errors)}; install it, or mend its path"

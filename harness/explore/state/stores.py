@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import Self
 from urllib.parse import unquote
 
+from crosswind.clusters.container.compose_services import Stack
+from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.explore.state import mysql, postgres, redis
 from crosswind.harness.explore.state.files import Calls, Folder
 from crosswind.harness.explore.state.tracker import Delta, Remarks, State, Store, StoreError, Tracker, minus
@@ -33,6 +35,11 @@ class Snapshot:
 def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     """Return the stores among the roles of a running system. Raises StoreError if a role ran already."""
     stores = []
+    for name, service in stack.services.items() if (stack := _stack(app)) else ():
+        if (login := service.login) and service.count and name not in skip:
+            address = app.address(name, str(login.port), direct=True)
+            at = address.host, address.port
+            stores.append(Store(name, login.protocol, at, login.user, login.password, login.database))
     for name, role in _roles(app, skip):
         if isinstance(role, External):
             raise StoreError(
@@ -55,9 +62,16 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
 
 
 def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
-    """Return a gap for each ready-made role that keeps data which `Stores` cannot read."""
+    """Return a gap for each ready-made role or service of a Compose file that keeps data which `Stores` cannot read."""
+    if stack := _stack(app):
+        return [*stack.gaps]
     unread = (name for name, role in _roles(app, skip) if isinstance(role, (Kafka, Minio, MongoDB, RabbitMQ)))
     return [f"{name}: its data is neither read nor reset" for name in unread]
+
+
+def _stack(app: App) -> Stack | None:
+    cluster = app._session.cluster
+    return cluster.stack if isinstance(cluster, StackCluster) else None
 
 
 def _roles(app: App, skip: Collection[str]) -> list[tuple[str, object]]:

@@ -63,7 +63,7 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
         socket.create_server(("127.0.0.1", 0)) as listener,
     ):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        with recorder.Recorder(app, stores, {"api": listener}, 0.02, 60, bool).recording() as recording:
+        with recorder.Recorder(app, stores, {"api": [listener]}, 0.02, 60, bool).recording() as recording:
             asyncio.run(use(url))
         chosen = cases.Chooser(
             recording, app, stores, replace(file.rules, timeout_s=60), 0.02, account

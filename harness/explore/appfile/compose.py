@@ -1,0 +1,87 @@
+"""Explores a Compose file as the roles of an app.toml. Its published ports lead to the copy, or to the recorder."""
+
+from __future__ import annotations
+
+import socket
+from dataclasses import replace
+
+from crosswind.clusters.container import holders
+from crosswind.clusters.container.compose_services import NOT_HTTP, Service, Stack
+from crosswind.clusters.user.backends.stack import StackCluster
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, expect_roles
+from crosswind.harness.scripted import App
+from crosswind.reports.secrets import learn_settings
+from crosswind.system.interface import Address
+
+# Of several published services, one with such a name is the application, and not a tool such as a mail catcher.
+_FRONTS = ("nginx", "proxy", "caddy", "gateway", "api", "web", "app", "backend", "server")
+
+
+def with_roles(file: AppFile) -> AppFile:
+    """Print what the Compose file has, and return the file with those roles. Raises PlanError or ClusterError."""
+    assert file.compose
+    stack = holders.stack_of(file.compose)
+    learn_settings({"env": stack.settings})
+    print(
+        f"{' and '.join(it.name for it in file.compose.compose)} (correct this under `services` in an app.toml):"
+    )
+    print(*(f"  {line}" for line in stack.lines()), sep="\n", flush=True)
+    running = {holders.role_of(name): it for name, it in stack.services.items() if not it.once and it.count}
+    if not any(it.login for it in running.values()):
+        raise PlanError(
+            f"{file.path}: no service is PostgreSQL, MySQL or Redis, so nothing could be judged; if one is, say so in"
+            ' an app.toml: services.db = "postgres"'
+        )
+    programs = [name for name, it in running.items() if not it.login]
+    expect_roles("restart", file.rules.restart, programs, "a program")
+    expect_roles("entry", file.entries, programs, "a program")
+    served = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
+    served.sort(key=lambda name: _rank(running[name], stack))
+    published = [name for name in served if {*running[name].published} - NOT_HTTP]
+    entries = {**file.entries, **{name: 0 for name in published or served[:1] if name not in file.entries}}
+    kept = {port for it in running.values() for port in it.published.values() if file.compose.keep_ports}
+    roles = {name: _role(it) for name, it in running.items()}
+    return replace(file, roles=roles, entries=entries, kept_ports=kept)
+
+
+def published(file: AppFile, app: App) -> dict[str, Address]:
+    """Return the address on localhost of each recorded role whose first port is published.
+
+    Commands must use that one, since cookies and the application's list of trusted origins name the host.
+    """
+    found = {}
+    for role in file.entries if file.kept_ports else ():
+        services = {holders.role_of(name): it for name, it in _cluster(app).stack.services.items()}
+        ports = [*app.node(role).address] if role in app.roles.values() else []
+        if ports and (port := services[role].published.get(int(ports[0]))):
+            found[role] = Address(f"localhost:{port}")
+    return found
+
+
+def hand_over(app: App, port: int) -> list[socket.socket]:
+    """Take the listeners of a published port from the cluster."""
+    return app._session.loop.do(_cluster(app).hand_over(port))
+
+
+def variables(app: App) -> dict[str, str]:
+    """Return the variables by which `docker compose exec` in a command reaches the copy, and not the user's stack."""
+    return _cluster(app).compose_variables()
+
+
+def _cluster(app: App) -> StackCluster:
+    cluster = app._session.cluster
+    assert isinstance(cluster, StackCluster)
+    return cluster
+
+
+def _role(service: Service) -> StoreRole | ServiceRole:
+    if login := service.login:
+        return StoreRole(login.protocol, None, login.database, login.user, login.password)
+    return ServiceRole("", next(iter(service.published.values()), None))
+
+
+def _rank(service: Service, stack: Stack) -> tuple[int, bool]:
+    """Return a key by which the service that users most likely call comes first."""
+    place = _FRONTS.index(service.name) if service.name in _FRONTS else len(_FRONTS)
+    return place, not {"build", "depends_on"} & stack.file["services"][service.name].keys()
