@@ -108,6 +108,8 @@ def _single_trial(text: str) -> tuple[str, Point | None] | None:
 class RaceExplorer:
     """A search that tries the orders of up to one switch, then the faults within them, then the other orders."""
 
+    _ends_at_failure = True
+
     def __init__(
         self,
         runner: Runner,
@@ -227,7 +229,7 @@ class RaceExplorer:
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")
 
     def _why_stop(self) -> str:
-        if self._result.failures:
+        if self._ends_at_failure and self._result.failures:
             return "the search ends at the first failure"
         return self._spent * (time.monotonic() >= self._until_s)
 
@@ -242,7 +244,8 @@ class RaceExplorer:
             if reason:
                 trial.outcome = Outcome.NOT_HIT
             else:
-                orders.tried(order, trace.choices if trial.outcome is Outcome.OK else ())
+                goes_on = trial.outcome is Outcome.OK or not self._ends_at_failure
+                orders.tried(order, trace.choices if goes_on else ())
             self._progress.total = len(self._result.trials) + 1 + len(orders)
             self._conclude(trial)
             if reason:

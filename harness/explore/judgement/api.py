@@ -100,8 +100,9 @@ def explore_cases(
         rules,
         trial if is_order else "",
     )
+    roles = ", ".join(Description.of(described).parts) or "its services"
     result = Judgement(
-        "its roles", hide(title), False, "", seed, bool(allow_gaps) and not allowed_links,
+        roles, hide(title), False, "", seed, bool(allow_gaps) and not allowed_links,
         warnings=misspelled(described), allowed_links=allowed_links, decrypted=decrypted, is_recorded=callable(cases),
     )  # fmt: skip
     # One trial belongs to one kind of case, and so does a list of faults that is only "race".
@@ -182,7 +183,9 @@ class _Search:
             (it for it in cases if len(it.actions) in sizes), key=lambda it: -len(it.actions)
         )
         for case in runner.cases:
-            result.account.add(CASES, case.name)
+            result.account.add(
+                CASES, case.name, effect=Effect.INCOMPLETE if result.is_recorded else Effect.UNKNOWN
+            )
         try:
             with closing(self.jobs):
                 self.jobs.start(job_count if any(len(it.actions) == 1 for it in runner.cases) else 1)
@@ -251,6 +254,8 @@ class _Search:
             is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
             whole.account.enter(it if is_shared else replace(it, case=f"{entry.name}: {it.case}"))
         whole.roles, entry.trials = result.roles, len(result.trials)
+        if result.trials:
+            whole.account.tried(CASES, entry.name)
         unit = ORDERS if result.switches is not None else PAIRS if account.count(PAIRS).tried else FAULTS
         if result.failures:
             entry.validity = Validity.NO
@@ -258,5 +263,5 @@ class _Search:
             entry.validity = account.validity(unit, allow_gaps=whole.allow_gaps)
         if entry.validity is not Validity.NO and unit == ORDERS and result.finished and not result.overlapped:
             entry.validity, entry.problem = Validity.VACUOUS, f"the two runs of {entry.name} never overlapped"
-        elif entry.validity is Validity.VACUOUS and not whole.stopped:
+        elif entry.validity is Validity.VACUOUS:
             entry.problem = f"no fault was tried on {entry.name}"

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
 from crosswind.harness.explore.judgement.actions import Rules
-from crosswind.harness.explore.state import Difference, Fact, Masks, State, View, differences
+from crosswind.harness.explore.state import Change, Difference, Fact, Masks, State, View, differences
 from crosswind.harness.explore.state.masks import TIME
 
 
@@ -23,6 +24,7 @@ _LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|audits?|history|
 _ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
 _LAST_USE = _words(r"last|updated|modified|accessed|seen|touched|heartbeat")
 _ONE_TIME = _words(r"tokens?|nonces?|otp|magic_?links?")
+_GIVEN_UP = re.compile(r"fail(ed|ure)?|error|cancell?ed|aborted|rolled.back", re.IGNORECASE)
 _STUB = "stub"
 
 
@@ -48,6 +50,7 @@ class Comparison:
         self._rules, self.sessions = rules, {*sessions}
         self.masks, self.unjudged, self.first_only = Masks(), dict[str, None](), set[str]()
         self._usual: set[str] = set()
+        self._fleeting: set[str] = set()
         self._usual_calls: set[tuple[str, ...]] = set()
         # Counters, logs and keys that expire are bookkeeping only beside other work.
         self._has_other_work = False
@@ -57,6 +60,11 @@ class Comparison:
         self.masks.learn(states)
         facts = [it for state in states for it in self.masks.view(state)]
         self._usual |= {it.table for it in facts}
+        # A lock or a heartbeat of a worker comes and goes, whatever the action does.
+        counts = [Counter(it.table for it in state if it.expires) for state in states]
+        self._fleeting |= {
+            table for it in counts for table in it if len({some[table] for some in counts}) > 1
+        }
         self._usual_calls |= {_call(it) for it in facts if it.change.store == _STUB}
         self._has_other_work |= only_reads or any(
             not (it.change.expires or _LIMITS.search(it.table) or _LOGS.search(it.table))
@@ -67,8 +75,10 @@ class Comparison:
 
     def view(self, state: State) -> View:
         """Return the facts of a state that are judged."""
-        view = View()
-        for fact, count in self.masks.view(state).items():
+        view, distinct = View(), _without_repeated_calls(state)
+        if len(distinct) < len(state):
+            self.unjudged["equal calls to a stub count once if they are idempotent"] = None
+        for fact, count in self.masks.view(distinct).items():
             if reason := self._why_unjudged(fact):
                 self.unjudged[f"`{fact.table}` is not judged {reason}"] = None
                 continue
@@ -84,10 +94,8 @@ class Comparison:
         if table in self.sessions or (_SESSIONS.search(table) and any(map(_OF_A_SESSION.search, row))):
             self.sessions.add(table)
             return "since it holds sessions"
-        if table in self.first_only:
-            return (
-                "since only the first run writes it; if a role keeps that in its memory, name it in `restart`"
-            )
+        if table in self.first_only | self._fleeting:
+            return "since only some runs write it; if a role keeps that in its memory, name it in `restart`"
         if self._has_other_work and _LIMITS.search(table) and (fact.change.expires or "bucket" in table):
             return "since it counts requests"
         if fact.kind == "touch" or (fact.kind == "update" and all(_is_last_use(*it) for it in fact.values)):
@@ -110,7 +118,8 @@ class Comparison:
             if reason := self._excuse(difference, undoing, in_race=in_race):
                 match.excused.append(f"Excused: {difference}, {reason}")
                 # A job that waits to be delivered again looks like a row of an error log.
-                match.is_exact &= bool(difference.wanted) or difference.table in self._usual
+                got, is_usual = difference.got, difference.table in self._usual
+                match.is_exact &= is_usual or not got or got.change.expires
             else:
                 match.differences.append(difference)
                 match.is_exact = False
@@ -135,6 +144,8 @@ class Comparison:
         table, wanted = difference.table, difference.wanted
         if is_surplus and (_LOGS.search(table) or (in_race and _is_transition(fact))):
             return "but a log may have a row for each attempt"
+        if is_surplus and not wanted and any(_GIVEN_UP.fullmatch(leaf or "") for _, leaf in fact.values):
+            return "but it is marked as failed"
         paths = difference.paths or [path for path, _ in fact.values if fact.kind == "update" and not wanted]
         if paths and all(map(_ATTEMPTS.search, paths)):
             return "but that only records the attempts"
@@ -159,6 +170,18 @@ def is_used_token(facts: Iterable[Fact]) -> bool:
 
     found = [*map(uses_up, facts)]
     return bool(found) and all(found)
+
+
+def _without_repeated_calls(state: State) -> State:
+    """Return a state in which equal calls to a stub count once, if their method or a key makes them idempotent."""
+    kept: list[Change] = []
+    for it in state:
+        is_idempotent = it.store == _STUB and (
+            it.key.startswith(("PUT ", "DELETE ")) or "idempot" in str(it.new).lower()
+        )
+        if not (is_idempotent and it in kept):
+            kept.append(it)
+    return tuple(kept)
 
 
 def _is_last_use(path: str, leaf: str | None) -> bool:

@@ -58,10 +58,11 @@ class UnderFault:
             return None if is_success else self._refused(reply, state)
         if is_success:
             is_doubled = any(it.kind in ("doubled", "extra") for it in done.differences)
-            is_doubled |= not self._comparison.match(state, self._twice.state).differences
+            is_twice = not is_doubled and not self._comparison.match(state, self._twice.state).differences
             is_missing = any(it.kind == "missing" for it in done.differences)
-            kind = "missing" if is_missing else "doubled" if is_doubled else "different"
-            sentence = f"{self._name} {answered(reply)}, but {clause(done.differences)}, {self._after}"
+            kind = "missing" if is_missing else "doubled" if is_doubled or is_twice else "different"
+            said = clause(done.differences) + (" as if it had run twice" if is_twice else "")
+            sentence = f"{self._name} {answered(reply)}, but {said}, {self._after}"
             return self._finding(Rule.ACKNOWLEDGED, sentence, done.differences, kind)
         return self._atomic(reply, state) if self._comparison.view(state) else None
 
@@ -126,8 +127,7 @@ class UnderFault:
         found = matches[0].differences
         if not self._comparison.match(state, ()).differences:  # only an excused row can be in the way
             found = differences(self._comparison.view(retried), lasting)
-        retry = f"a retry, which {answered(again)}"
-        sentence = f"{name} {answered(reply)} {self._after}, and even after {retry}, {clause(found)}"
+        sentence = f"{name} {answered(reply)} {self._after}; its retry {answered(again)}, and {clause(found)}"
         return self._finding(Rule.ATOMIC, sentence, found)
 
     def _is_scripts_own(self, state: State) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import re
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from itertools import pairwise
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
@@ -12,10 +14,15 @@ from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.replies import answered, http_calls, only_reads
 from crosswind.harness.explore.state import Change, Difference, State, differences
+from crosswind.harness.explore.state.masks import leaves
 from crosswind.harness.scripted import NoEffect
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.words import shorten
 
+# The names of numbers that may come from a sequence or a clock, which no reset turns back.
+_DRAWN = re.compile(
+    r"(id|_by|_no|_at|_ms|seq|ref|number|version|revision|time|duration)$|^last|^current", re.IGNORECASE
+)
 # The runs of each sequence of actions, by their names and the identity of the snapshot that they start from.
 Runs = dict[tuple[tuple[str, ...], int], list[Run]]
 
@@ -136,6 +143,7 @@ class Expected:
             for action, one, other in zip(actions, run.replies, last.replies, strict=True)
             if (one.answer, one.status) != (other.answer, other.status)
         ]
+        said += _drifts(self.runs_of(actions), self._bench.rules.ignore)
         if not (found or said):
             return
         roles = ", ".join(
@@ -147,6 +155,24 @@ class Expected:
         causes += ["a timer or chance changes that table (name it in `ignore`)"] if found else []
         likely = f". Likely, {'; or '.join(causes)}" if causes else ""
         raise NotJudged(f"runs without faults differ: {[*said, *found][0]}{likely}")
+
+
+def _drifts(runs: Sequence[Run], ignored: Sequence[str]) -> list[str]:
+    """Return a clause for each number of a row that moves on by one step in each run, as if there were no reset.
+
+    A mask would hide it, and with it the work.
+    """
+    numbers: dict[tuple[str, str, str], list[int]] = defaultdict(list)
+    for change in (it for run in runs for it in run.state if it.old):
+        for path, leaf in leaves(change.new):
+            if re.fullmatch(r"-?\d{1,9}", leaf or "") and not _DRAWN.search(path):
+                numbers[change.table, change.key, path].append(int(leaf or 0))
+    return [
+        f"`{table}.{path}` goes on from the run before"
+        for (table, _, path), row in numbers.items()
+        if len(row) > 2 and row[0] != row[1] and len({b - a for a, b in pairwise(row)}) == 1
+        if not any(re.search(it, f"{table}.{path}") for it in ignored)
+    ]
 
 
 def _names(actions: Sequence[Action]) -> tuple[str, ...]:

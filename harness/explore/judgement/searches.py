@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-import time
 from collections.abc import Callable, Collection, Sequence
 
 from crosswind.harness.explore.attempt import Attempt
@@ -140,12 +139,10 @@ class RaceSearch(RaceExplorer):
     """Tries the orders of two actions, and goes on after a failure, since another order may show another defect."""
 
     _runner: CaseRunner
+    _ends_at_failure = False
 
     def _finish(self) -> None:
         pass
-
-    def _why_stop(self) -> str:
-        return self._spent if time.monotonic() >= self._until_s else ""
 
     def _confirm(self, trial: Trial) -> Trial:
         is_known = trial.finding and self._runner.confirmed.issuperset(trial.finding.names)

@@ -69,6 +69,11 @@ TRIED = new("jobs", attempts=1, status="done")
             id="a cache",
         ),
         pytest.param(([ORDER], [ORDER, STALE]), ([ORDER, STALE], [ORDER]), id="an invalidation"),
+        pytest.param(
+            ([ORDER], [ORDER, new("orders", status="failed")]),
+            ([ORDER], [ORDER, new("orders", status="pending")]),
+            id="a failed attempt",
+        ),
         pytest.param(([ORDER, HOLD], [ORDER]), ([HOLD], []), id="work that expires"),
         pytest.param(([ORDER, LIMIT], [ORDER]), ([LIMIT], []), id="a rate limit"),
         pytest.param(
@@ -90,6 +95,40 @@ TRIED = new("jobs", attempts=1, status="done")
 def test_a_harmless_difference_is_excused_and_the_nearest_harmful_one_is_not(harmless, harmful):
     assert not differs(*harmless)
     assert differs(*harmful)
+
+
+def test_a_call_counts_once_only_if_its_method_or_its_key_says_so():
+    def is_doubled(one, other):
+        comparison = Comparison(Rules(), ())
+        comparison.learn([(one,), (other,)])
+        return bool(comparison.match((one, other), (one,)).differences)
+
+    def keyed(key):
+        return new("bank:calls", store="stub", key="POST /a", idempotency_key=key)
+
+    assert not is_doubled(call("PUT /a"), call("PUT /a")) and is_doubled(CHARGE, CHARGE)
+    assert not is_doubled(keyed(1), keyed(1)) and is_doubled(keyed(1), keyed(2))
+
+
+def test_a_number_that_survives_the_reset_is_not_masked_away_but_an_id_is():
+    def learn(column):
+        numbers, bench = iter(range(90, 0, -10)), bench_of([], [], (), [])
+        bench.run = lambda actions, *_: Run(
+            (ok(),) * len(actions), (changed("accounts", column, 100, next(numbers)),)
+        )
+        bench.app, bench.programs = SimpleNamespace(roles={"api": "api"}), ["api"]
+        return Expected(bench, Case((Action("pay", print),)), {})
+
+    assert learn("order_id").comparison.masks.listed() == ["accounts.order_id"]
+    with pytest.raises(NotJudged, match=r'`accounts.balance` goes on .* restart = \["api"\]'):
+        learn("balance")
+
+
+def test_a_lock_that_only_some_runs_show_is_not_judged():
+    comparison = Comparison(Rules(), ())
+    comparison.learn([(HOLD,), (HOLD, CACHED)])
+    assert not comparison.match((HOLD, CACHED), (HOLD,)).differences
+    assert comparison.match((CACHED,), (HOLD,)).differences
 
 
 def test_the_user_names_caches_and_what_to_ignore():

@@ -1,0 +1,56 @@
+"""Finds the bugs of the examples from their app.toml files, and passes their repairs.
+
+Needs PostgreSQL, MariaDB or MySQL, Redis, Node.js, curl, psycopg, aiohttp, Django and Celery.
+
+pytest -s examples/test_without_assertions.py
+"""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+# {file: the arguments of `crosswind explore`, and the names of its findings}
+BUGS = {
+    "payments/app.toml": ("pay --faults lose-reply", "acknowledged:pay:charges:doubled"),
+    "shop/app.toml": ("pay --faults lose-reply", "acknowledged:pay:db:charges:doubled"),
+    "races/coupons.toml": ("redeem+redeem", "serial:redeem+redeem:replies"),
+    "races/tags.toml": ("tag+tag", "serial:tag+tag:tags_tag"),
+    "races/seats.toml": ("book+book", "serial:book+book:replies"),
+    "races/cache.toml": ("read+change", "serial:read+change:redis:tea"),
+    "races/stock.toml": ("sell+sell", "serial:sell+sell:stock"),
+    "races/job.toml": ("sign_up+sign_up", "serial:sign_up+sign_up:mails"),
+}
+
+
+def explore(file, arguments, directory, **env):
+    """Return the exit code, and the names of the findings."""
+    if file == "races/stock.toml" and not shutil.which("mysql"):
+        pytest.skip("needs MySQL")
+    command = [sys.executable, "-m", "crosswind", "explore", Path(__file__).parent / file, *arguments]
+    done = subprocess.run(
+        command, cwd=directory, env=os.environ | env, capture_output=True, text=True, check=False
+    )
+    print(done.stdout, done.stderr)
+    return done.returncode, re.findall(r"Name: +(.*)", done.stdout)
+
+
+@pytest.mark.parametrize("file", BUGS)
+def test_the_bug_is_found(file, tmp_path):
+    arguments, name = BUGS[file]
+    assert explore(file, [*arguments.split(), "--fail-fast"], tmp_path) == (1, [name])
+
+
+@pytest.mark.parametrize("file", BUGS)
+def test_its_repair_passes(file, tmp_path):
+    assert explore(file, BUGS[file][0].split(), tmp_path, FIXED="True") == (0, [])
+
+
+def test_celery_loses_a_job(tmp_path):
+    arguments = ["order", "--faults", "lose-reply", "--only", "BRPOP -> ok"]
+    code, [name] = explore("celery_jobs/app.toml", arguments, tmp_path)
+    assert code == 1 and re.fullmatch("acknowledged:order:redis:celery-task-meta.*:missing", name)
