@@ -64,6 +64,11 @@ class Bench:
         return max(least_s, 2 * self.gap_s)
 
     @property
+    def pause_s(self) -> float:
+        """Return how long a state must stay that may be the end of the work, or only a step of it."""
+        return max(2 * self.gap_s, 0.1) if self.is_late else 0.0
+
+    @property
     def within_s(self) -> float:
         return self.rules.within_s or max(_LATE_WITHIN_S if self.is_late else _WITHIN_S, 2 * self.quiet_s)
 

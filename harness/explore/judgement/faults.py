@@ -186,11 +186,12 @@ class UnderFault:
         bench = self._bench
 
         def patience(state: State) -> float | None:
-            if any(self._comparison.match(state, it).is_exact for it in ends):
+            matches = [self._comparison.match(state, it) for it in ends]
+            if any(it.is_exact for it in matches):
                 return linger_s
             if may_be_undone and not self._comparison.view(state):
-                return max(linger_s, 2 * bench.gap_s)
-            return None
+                return max(linger_s, bench.pause_s)
+            return bench.quiet_s if self._expected.is_confirmed(matches[0]) else None
 
         return bench.settle(patience, bench.within_s)
 

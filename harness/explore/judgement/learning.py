@@ -11,7 +11,7 @@ from itertools import pairwise
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.explore.judgement.bench import Bench, Run
-from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.judgement.comparison import Comparison, Match
 from crosswind.harness.explore.judgement.replies import answered, http_calls, only_reads
 from crosswind.harness.explore.state import Change, Difference, State, differences
 from crosswind.harness.explore.state.masks import leaves
@@ -39,12 +39,13 @@ class Expected:
     """The ends of a case without faults. Raises NotJudged.
 
     alone: the run of each action by itself. serial: of one action, that of two runs; of a race, that of each order
-    runs:  those that the cluster has made, which cases share
+    runs:  those that the cluster has made, which cases share. broken: the tables of its confirmed findings
     """
 
     def __init__(self, bench: Bench, case: Case, runs: Runs) -> None:
         self._bench, self.case, self._runs = bench, case, runs
         self.comparison = Comparison(bench.rules, case.sessions)
+        self.broken: set[str] = set()
         first, last = case.actions[0], case.actions[-1]
         self.alone = [self._learn([it], 3) for it in case.actions]
         reply = self.alone[0].replies[0]
@@ -99,6 +100,11 @@ class Expected:
         for actions in sequences.values():
             self._learn(actions, len(self.runs_of(actions)) + 1)
         return self.comparison.masks.listed() != before
+
+    def is_confirmed(self, match: Match) -> bool:
+        """Tell whether a state differs only as one did that was not mended in time, so that no trial waits again."""
+        tables = {it.table for it in match.differences}
+        return bool(tables) and tables <= self.broken and not match.excused
 
     def runs_of(self, actions: Sequence[Action]) -> list[Run]:
         return self._runs.setdefault((_names(actions), id(self.case.start)), [])

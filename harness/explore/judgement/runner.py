@@ -154,10 +154,12 @@ class CaseRunner(Runner):
         elif finding.rule is Rule.ALIVE:
             self.bench.restart(self.bench.programs)
         if not is_gone and finding.name not in self._controlled | self.confirmed:
-            self._controlled.add(finding.name)
             if expected.learn_again():
                 self.scenario.traces = []
                 return self._judged(point, run)
+        if finding.name in self._controlled | self.confirmed:
+            expected.broken.update(finding.tables)
+        self._controlled.add(finding.name)
         return trial
 
     def _under_fault(self, point: Point, trial: Trial) -> Finding | None:

@@ -54,14 +54,15 @@ class Race:
         ]
 
         def patience(state: State) -> float | None:
-            is_end = any(
-                comparison.match(state, it.state, in_race=True).is_exact for it in allowed or self._serial
-            )
-            return 2 * self._bench.gap_s if is_end else None
+            matches = [comparison.match(state, it.state, in_race=True) for it in allowed or self._serial]
+            if any(it.is_exact for it in matches):
+                return self._bench.pause_s
+            return self._bench.quiet_s if any(map(self._expected.is_confirmed, matches)) else None
 
         state = self._bench.settle(patience, self._bench.within_s)
-        for end in allowed:
-            if not (match := comparison.match(state, end.state, in_race=True)).differences:
+        matches = [(comparison.match(state, it.state, in_race=True), it) for it in allowed]
+        for match, end in sorted(matches, key=lambda it: len(it[0].excused)):
+            if not match.differences:
                 self.excused += [*match.excused, *self._notes(end)]
                 return None
         found, nearest = min(

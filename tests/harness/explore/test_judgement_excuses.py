@@ -182,6 +182,7 @@ def bench_of(once, twice, replies, end):
         run=lambda actions, *_: Run(replies[: len(actions)], tuple((once, twice)[len(actions) - 1])),
         settle=lambda *_: tuple(end),
         within_s=0,
+        pause_s=0,
         is_late=False,
     )
 
