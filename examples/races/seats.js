@@ -9,7 +9,7 @@ function redis(...words) {
   const parts = words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`);
   return new Promise((resolve, reject) => {
     let reply = "";
-    const socket = net.connect(Number(redisPort), redisHost).on("error", reject);
+    const socket = net.connect(Number(redisPort), redisHost).on("error", reject).on("close", reject);
     socket.write(`*${words.length}\r\n${parts.join("")}`);
     socket.on("data", (data) => {
       reply += data;

@@ -16,8 +16,8 @@ from crosswind.reports.exploration.result import Point
 
 # How long a program may wait before it repeats a write whose reply it has lost.
 _BACKOFF_S = 1.2
-# A pool may lose each of its connections once. An application is broken if more runs fail, or if they fail for longer.
-_MOST_FAILURES, _RECOVER_S = 20, 5.0
+# A fault ends one connection, and a restart all of a pool. An application is broken if more runs fail, and for so long.
+_FEW_FAILURES, _MOST_FAILURES, _RECOVER_S = 3, 20, 5.0
 _MOST_ROWS = 20
 
 
@@ -144,6 +144,7 @@ class UnderFault:
     def stays_alive(self, runs: int, *, is_known_to_break: bool) -> Finding | None:
         """Run the action without a fault until it has worked so often in a row, or has failed too often."""
         failures, streak, first_s = 0, 0, 0.0
+        most = _MOST_FAILURES if any(it.fault == "restart" for it in self._point.faults) else _FEW_FAILURES
         while streak < runs:
             if not (problem := self._problem()):
                 streak += 1
@@ -151,7 +152,7 @@ class UnderFault:
             failures, streak, runs = failures + 1, 0, max(runs, 10)
             first_s = first_s or time.monotonic()
             is_lasting = time.monotonic() - first_s >= _RECOVER_S and failures > 1
-            if is_known_to_break or (is_lasting and (failures > _MOST_FAILURES or not problem[2])):
+            if is_known_to_break or (is_lasting and (failures > most or not problem[2])):
                 finding = self.not_alive(
                     "", f"{self._after}, {self._name} keeps failing without a fault: {problem[0]}"
                 )
@@ -170,7 +171,7 @@ class UnderFault:
         bench.reset(self._expected.case.start, restarts=False)
         reply = bench.perform(self._action)
         if bench.rules.restart:  # the roles remember the run before, so only an error tells something
-            bench.settle(lambda _: bench.quiet_s, bench.within_s)
+            bench.settle(lambda _: bench.pause_s, bench.within_s)
             if reply.answer in (Answer.SUCCESS, Answer.REFUSAL, self._twice.replies[1].answer):
                 return None
         if admits_failure(reply, usual):

@@ -30,7 +30,7 @@ from crosswind.reports.secrets import Secrets
 
 SILENCES = ("hang", "late-reply")
 # A pool hands out its connections in turn, so a dead one shows only after some runs.
-_POOL = 10
+_SMALL_POOL, _POOL = 4, 10
 # How often a fault is repeated to show damage that adds up, such as a connection that is never given back.
 _REPEATS = 25
 _REPEATING_S = 20.0
@@ -153,12 +153,11 @@ class CaseRunner(Runner):
                 self.end_cluster()
         elif finding.rule is Rule.ALIVE:
             self.bench.restart(self.bench.programs)
-        if not is_gone and finding.name not in self._controlled | self.confirmed:
-            if expected.learn_again():
-                self.scenario.traces = []
-                return self._judged(point, run)
         if finding.name in self._controlled | self.confirmed:
             expected.broken.update(finding.tables)
+        elif not is_gone and expected.learn_again():
+            self.scenario.traces = []
+            return self._judged(point, run)
         self._controlled.add(finding.name)
         return trial
 
@@ -184,6 +183,13 @@ class CaseRunner(Runner):
             if not (trial.hit and is_silence):
                 trial.outcome = Outcome.NOT_HIT
                 bench.settle(lambda _: bench.quiet_s, bench.within_s)
+                # A dead connection of an earlier fault may have ended the action before this one could hit.
+                if (
+                    reply.answer is not Answer.SUCCESS
+                    and self.was_hit
+                    and judge.stays_alive(_POOL, is_known_to_break=False)
+                ):
+                    bench.restart(bench.programs)
                 return None
         self.was_hit, trial.excused = True, judge.excused
         if not is_waiting:
@@ -195,10 +201,12 @@ class CaseRunner(Runner):
         if finding and finding.rule is Rule.ALIVE:
             return finding
         is_known = judge.not_alive("", "").name in self.confirmed
-        kind = link, point.fault, point.faults[-1].before
-        is_thorough = (is_known or kind not in self._probed) and not (bench.is_late or self.rules.restart)
+        kind = link, point.fault
+        is_thorough = is_known or self.is_repeating or kind not in self._probed
         self._probed.add(kind)
-        runs = min(_POOL, max(1, int(1 / (expected.alone[0].seconds + 0.01)))) if is_thorough else 1
+        # Runs whose work goes on after the reply are slow, so they are many only where something has broken.
+        quick_runs = 0 if bench.is_late else max(_SMALL_POOL, int(0.5 / (expected.alone[0].seconds + 0.01)))
+        runs = _POOL if self.is_repeating else max(1, min(_POOL, quick_runs)) if is_thorough else 1
         broken = judge.stays_alive(runs, is_known_to_break=is_known)
         if broken and finding:
             bench.restart(bench.programs)
