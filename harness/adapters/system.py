@@ -78,7 +78,13 @@ USUAL_FAILOVER_S = 0.6
 REHEARSAL_DEADLINE_S = 15.0
 OF_PROCESSES = frozenset({"kill", "pause", "clock", "power", "disk", "disk-files", "throttle"})
 # {a target: the same for nodes without leaders}
-UNLED = {"leader": "one", "follower": "one", "isolate-leader": "isolate-random", "jump-leader": "jump-one"}
+UNLED = {
+    "leader": "one",
+    "follower": "one",
+    "isolate-leader": "isolate-random",
+    "jump-leader": "jump-one",
+    "strobe-leader": "strobe-one",
+}
 CLIENT_METHODS = sorted(
     {"close", "peek"}.union(*(it.methods | it.optional for it in WORKLOADS.values() if not it.needs))
 )

@@ -31,7 +31,7 @@ LONG = pytest.mark.long
     ("scene", "store", "anomaly"),
     [
         (PEERS, stores.SilentPeersMeanFailed, UNEXPECTED),
-        (MEMBERSHIP, replaced.KeepsOldMembers, {"members-disagree"}),
+        pytest.param(MEMBERSHIP, replaced.KeepsOldMembers, {"members-disagree"}, marks=LONG),
         pytest.param(STROBE, stores.DaemonByWallClock, STALE, marks=LONG),
     ],
     ids=name,

@@ -10,6 +10,10 @@ from pathlib import Path
 import pytest
 
 from crosswind._polling import until
+from crosswind.checkers.history import History, Op
+from crosswind.checkers.runs.members import members
+from crosswind.checkers.verdict import Validity
+from crosswind.clusters.facts import Facts
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.system.interface import Node, Start
 
@@ -132,6 +136,37 @@ def test_a_wipe_follows_no_link_and_counts_only_what_the_node_wrote(tmp_path: Pa
     asyncio.run(wipe())
     assert {it.name for it in (tmp_path / "node-1").iterdir()} <= {"stdout.log", "stderr.log"}
     assert (tmp_path / "outside" / "data").exists() and (tmp_path / "node-2" / "settings").exists()
+
+
+class Forgetful(Club):
+    """node-3 misses every removal."""
+
+    catch_up_s = 0.1
+
+    def members(self, node: Node) -> set[str]:
+        return {*NAMES} if node.name == "node-3" else self.voters
+
+
+@pytest.mark.slow
+def test_nodes_that_still_disagree_after_other_faults_are_a_finding(tmp_path: Path) -> None:
+    other_faults = [True] * 10
+
+    async def remove() -> Facts:
+        cluster = SystemCluster(Forgetful, 1, NAMES, data_dir=tmp_path)
+        await cluster.start()
+        try:
+            return await cluster.remove_node("node-2", lambda: bool(other_faults and other_faults.pop()))
+        finally:
+            await cluster.stop()
+
+    evidence = asyncio.run(remove())["node-2"]
+    assert not other_faults
+    said = {"step": 0, "action": "inject", "took_effect": True, "evidence": evidence}
+    ops = [Op(at, at, "nemesis", kind, "membership", said) for at, kind in enumerate(("invoke", "info"))]
+    [found] = members(History(ops)).anomalies
+    assert found.kind == "members-disagree"
+    assert "[node-1, node-3] at node-1; [node-1, node-2, node-3] at node-3" in members(History(ops)).summary
+    assert members(History(ops, lag=[(found.time_ns, 10**8)])).valid is Validity.UNKNOWN
 
 
 def test_only_systems_that_say_how_have_this_fault() -> None:

@@ -26,8 +26,9 @@ class ExpelsAlone(Hopeless, Roster):
     bug = "expels-alone"
 
 
-class KeepsOldMembers(Hopeless, Roster):
+class KeepsOldMembers(Roster):
     bug = "keeps-old-members"
+    catch_up_s = 4.0  # a busy machine must not be late for half of it
 
 
 class RefusesWithoutFiles(Hopeless, Adopts):
