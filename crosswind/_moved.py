@@ -120,6 +120,10 @@ MOVED = {
                 checkers.runs.progress:DEPOSING checkers.raft.recovery:DOWN""",
             "nemesis._released": """nemesis.schedule:OUTAGES nemesis.turns:BEGIN_WITH_LEADER harness.hunt.space:OPT_IN
                 harness.hunt.space:MIXERS harness.hunt.choice:FAULTS harness.adapters.system:ALSO_ALONE""",
+            "harness.hunt._released": """harness.hunt.choice:INCLUDED harness.hunt.choice:WITHOUT_PEERS
+                harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
+                harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
+                harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS""",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()

@@ -62,7 +62,8 @@ def run(
     system:       a class such as a subclass of `System`, an object of one, or a value of `--system`
     workload:     the name of an included workload, or your own class or object; "register+set", or a list of names:
                   several workloads in one run
-    nemesis:      the faults, all in one run: "partition,kill:api", or a list of such names and of your own faults
+    nemesis:      the faults, all in one run: "partition,kill:api", or a list of such names and of your own faults.
+                  A pair, such as "kill-during-clock" or "pause-after-kill", gives two faults an order
     checks:       functions that judge the history, besides the workload's own check
     seed:         decides every random choice; None: that of `--seed`, or a drawn one
     shrink:       after a failure, look for the fewest faults that still show it

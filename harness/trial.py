@@ -199,8 +199,8 @@ class Trial:
             length_s = max(DRAFT_S, self._faults[self._aimed[word].name].min_time_s)
             return self._draw(cluster, [word], seed, length_s, [word] * fail_over)
 
-        words = [word for word in self.plan.fault_words if word != "none"]
-        deposing = (it for it in words if does_of(it).begins_with_leader)
+        words = [word for word in self.plan.turn_words if word != "none"]
+        deposing = (it for it in words if it in self._aimed and does_of(it).begins_with_leader)
         first = next((word for word in deposing if self._must_fail_over(word, cluster)), "")
         return Turns(words, self.plan.seed, draft, self.plan.pace, first)
 

@@ -68,6 +68,17 @@ class Aimed(NamedTuple):
         return cls(name, aim)
 
 
+class Follows(NamedTuple):
+    """What makes a fault the second half of a pair (pairs.py).
+
+    step: the number of the first half. when: "during" or "after". on: "same", "others", or "" for any node
+    """
+
+    step: int
+    when: str
+    on: str
+
+
 @dataclass(frozen=True, slots=True)
 class Step:
     """One action of a nemesis. A schedule is a list of steps, sorted by time.
@@ -80,6 +91,7 @@ class Step:
     when:    a state to wait for (states.py) once the time has come; "": none
     aim:     the role or the node that the target is chosen from; "": all nodes
     links:   the directed links that a scripted test names, in place of the target's; schedules have none
+    follows: the first half, if this fault is the second of a pair
     """
 
     number: int
@@ -91,6 +103,7 @@ class Step:
     when: str = ""
     aim: str = ""
     links: tuple[Link, ...] = ()
+    follows: Follows | None = None
 
     @property
     def word(self) -> str:

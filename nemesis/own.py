@@ -53,6 +53,7 @@ class OwnFault(BaseNemesis):
         """Raise TypeError for a method that takes something else."""
         self.name, self._own, self.does = name, own, declared(own)
         self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
+        self.lasts = "heal" in self._takes
         self.targets = ("one" if any("node" in takes for takes in self._takes.values()) else "all",)
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:

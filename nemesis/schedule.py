@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -17,6 +17,7 @@ from crosswind.nemesis.nemesis import (
     SERVICES,
     Aimed,
     Choices,
+    Follows,
     IgnoresOptions,
     Nemesis,
     Range,
@@ -24,6 +25,7 @@ from crosswind.nemesis.nemesis import (
     Step,
     Text,
 )
+from crosswind.nemesis.pairs import AFTER, DURING, OTHERS, SAME
 from crosswind.nemesis.states import STATES
 
 Schedule = tuple[Step, ...]
@@ -35,6 +37,7 @@ FILE = "schedule.json"
 PROOF_S = 0.4
 _FIELDS = ("number", "at_s", "nemesis", "action", "target", "options")
 _OPTIONAL = ("when", "aim")
+_FOLLOWS = "follows"
 # Options that are times which must fit how long the system takes to fail over.
 _PACED = ("after_ms", "for_ms", "while_ms", "before_ms", "late_ms", "down_ms")
 
@@ -144,11 +147,12 @@ def offers(capabilities: Sequence[str]) -> str:
 
 
 def to_json(schedule: Sequence[Step]) -> list[dict[str, Any]]:
-    """Return one object for each step, with the fields of Step; `when` and `aim` only where there is one."""
+    """Return one object for each step, with the fields of Step; `when`, `aim` and `follows` only where there is one."""
     return [
         {field: getattr(step, field) for field in _FIELDS}
         | {"options": dict(step.options)}
         | {field: getattr(step, field) for field in _OPTIONAL if getattr(step, field)}
+        | ({_FOLLOWS: step.follows._asdict()} if step.follows else {})
         for step in schedule
     ]
 
@@ -195,6 +199,24 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
     return in_order(steps)
 
 
+def repeated(steps: Sequence[Step], times: int, gap_s: float) -> Schedule:
+    """Return a schedule so many times in a row. Each time, the numbers of its steps grow by their `stride`."""
+    size = stride(step.number for step in steps)
+    period_s = steps[-1].at_s - steps[0].at_s + gap_s if steps else 0.0
+
+    def later(step: Step, turn: int) -> Step:
+        offset = turn * size
+        follows = step.follows and step.follows._replace(step=step.follows.step + offset)
+        at_s = round(step.at_s + turn * period_s, 3)
+        return replace(step, number=step.number + offset, at_s=at_s, follows=follows)
+
+    return tuple(later(step, turn) for turn in range(times) for step in steps)
+
+
+def stride(numbers: Iterable[int]) -> int:
+    return 1 + max(numbers, default=0)
+
+
 def in_order(steps: Sequence[Step]) -> Schedule:
     """Sort steps by time, heals before injects of the same time."""
     return tuple(sorted(steps, key=lambda step: (step.at_s, step.action == "inject", step.number)))
@@ -208,9 +230,9 @@ def _step(position: int, data: Any, known: Known) -> Step:
         if field not in data:
             raise ScheduleError(f"{where}: '{field}' is missing")
     for field in data:
-        if field not in (*_FIELDS, *_OPTIONAL):
+        if field not in (*_FIELDS, *_OPTIONAL, _FOLLOWS):
             raise ScheduleError(
-                f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim"
+                f"{where}: unknown field '{field}'; a step has {', '.join(_FIELDS)}, when, aim, {_FOLLOWS}"
             )
     number, at_s, action, options = data["number"], data["at_s"], data["action"], data["options"]
     if not isinstance(number, int) or isinstance(number, bool) or number < 0:
@@ -229,7 +251,22 @@ def _step(position: int, data: Any, known: Known) -> Step:
     when = data.get("when", "")
     if when and when not in STATES:
         raise ScheduleError(f"{where}: when is {when!r}, expected {' or '.join(STATES)}")
-    return Step(number, at_s, nemesis.name, action, data["target"], options, when, str(data.get("aim", "")))
+    step = Step(number, at_s, nemesis.name, action, data["target"], options, when, str(data.get("aim", "")))
+    return replace(step, follows=_follows(where, data[_FOLLOWS])) if _FOLLOWS in data else step
+
+
+def _follows(where: str, data: Any) -> Follows:
+    match data:
+        case {"step": int(step), "when": when, "on": on} if when in (DURING, AFTER) and on in (
+            SAME,
+            OTHERS,
+            "",
+        ):
+            return Follows(step, when, on)
+    raise ScheduleError(
+        f'{where}: {_FOLLOWS} is {data!r}, expected such as {{"step": 0, "when": "{DURING}", "on": "{SAME}"}};'
+        f' "when" may also be "{AFTER}", and "on" "{OTHERS}"'
+    )
 
 
 def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:

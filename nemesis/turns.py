@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from crosswind.nemesis.bursts import LENGTHS, pairs
-from crosswind.nemesis.nemesis import Step
+from crosswind.nemesis.does import declared
+from crosswind.nemesis.nemesis import Nemesis, Step
 from crosswind.nemesis.network.partition import Partition
-from crosswind.nemesis.process.clock import JUMP_WEIGHTS, Clock
+from crosswind.nemesis.network.splits import SPLITS
+from crosswind.nemesis.pairs import SAME, Pair, is_fragile, kinds_in
+from crosswind.nemesis.process.clock import JUMP, JUMP_WEIGHTS, Clock
 
 # Draws a schedule of one kind of fault: (its word, a seed, whether to begin with a failover).
 Draw = Callable[[str, int, bool], Sequence[Step]]
@@ -18,23 +21,29 @@ Draw = Callable[[str, int, bool], Sequence[Step]]
 DRAFT_S = 20.0
 # So many more are drawn for a kind's first turn, while all faults are poor examples of it.
 FURTHER_DRAFTS = 4
+# So many faults are drawn for a half of a pair, at most.
+_MOST_DRAWS = 50
 # After the first round, this share of the faults lasts as long as usual: some bugs need a lease or a session to end.
 LONG_SHARE = 0.25
 LONGEST_S = max(high for _, _, high in LENGTHS)
+# A clock that is set back so far is still behind after a restart, and shows times that the node has already used,
+# if the load has run for PAST_S.
+BACK_MS, PAST_S = (4_000, 5_500), 3.5
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """One fault. least_s: it lasts so long even if it has had its effect sooner"""
+    """One fault. least_s: it lasts so long even if it has had its effect sooner. earliest_s: since the load began"""
 
     inject: Step
     least_s: float = 0.0
+    earliest_s: float = 0.0
 
 
 class Turns:
     """The faults of one run, without end.
 
-    words: the kinds, in the order of the first round. pace: as a plan's
+    words: the kinds and the pairs, in the order of the first round. pace: as a plan's
     fail_over: the kind whose first fault is to hit the leader; "": none
     """
 
@@ -42,7 +51,8 @@ class Turns:
         self.words = tuple(words)
         self._longest_s = LONGEST_S * pace
         self._rng = Random(f"{seed}/turns")
-        self._faults = {word: _faults(word, seed, draw, word == fail_over) for word in words}
+        self._faults = {word: _faults(word, seed, draw, word == fail_over) for word in kinds_in(words)}
+        self._were_set_back: set[Pair] = set()
 
     def rounds(self) -> Iterator[list[str]]:
         """Yield the kinds in the given order, and then in ever other orders."""
@@ -59,6 +69,23 @@ class Turns:
         inject, heal = next(self._faults[word])
         return Turn(inject, min(heal.at_s - inject.at_s, self._longest_s) if long else 0.0)
 
+    def next_pair(self, pair: Pair, faults: Sequence[Nemesis], *, long: Sequence[bool]) -> list[Turn]:
+        """Return the next two halves of a pair. faults, long: of each half"""
+        halves = []
+        for at, word in enumerate(pair[:2]):
+            drawn = [self.next(word, long=long[at])]
+            while len(drawn) < _MOST_DRAWS and _is_poor_half(drawn[-1].inject, pair, faults, is_first=not at):
+                drawn.append(self.next(word, long=long[at]))
+            halves.append(drawn[-1])
+        first = halves[0].inject
+        # Few drawn jumps go back, and fewer by the right time. So a restart meets such a jump first.
+        restarts = pair.on == SAME and declared(faults[1]).restarts
+        if restarts and first.target.startswith(JUMP) and pair not in self._were_set_back:
+            self._were_set_back.add(pair)
+            options = {**first.options, "jump_ms": -self._rng.randint(*BACK_MS)}
+            halves[0] = replace(halves[0], inject=replace(first, options=options), earliest_s=PAST_S)
+        return halves
+
 
 def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple[Step, Step]]:
     seeds = Random(f"{seed}/turns/{word}")
@@ -68,6 +95,15 @@ def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple
         first += next(drafts) if all(map(_is_weak, first)) else ()
     for draft in itertools.chain([first], drafts):
         yield from sorted(draft, key=_is_weak)
+
+
+def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_first: bool) -> bool:
+    """Return whether a fault is weak, or a cut that could cost a majority beside a fault that loses data."""
+    if inject.nemesis == Clock.name and is_first and declared(faults[1]).restarts:
+        return not inject.target.startswith(JUMP)
+    is_minority = inject.target == "halves" and is_first and pair.on == SAME
+    is_wide = inject.target in (*SPLITS, "cut-one-link") and not is_minority
+    return _is_weak((inject, inject)) or inject.target == "all-isolated" or (is_wide and is_fragile(*faults))
 
 
 def _is_weak(fault: tuple[Step, Step]) -> bool:

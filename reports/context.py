@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from crosswind.checkers.history import Call, FaultWindow
 from crosswind.checkers.runs.leaderships import failovers
+from crosswind.checkers.runs.pairs import made_pairs
 from crosswind.checkers.runs.progress import has_leaders
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import points, words
@@ -169,6 +170,10 @@ def _none(measured: Measured, ns: int) -> str:
 def _fault(measured: Measured, fault: FaultWindow) -> str:
     some = fault.nodes and not set(fault.nodes) >= {*measured.nodes}
     on = f" on {', '.join(fault.nodes)}" if some else ""
+    for pair, lacking in made_pairs(measured.history):
+        if pair["second"] == fault.step and not lacking:
+            first = next(it.nemesis for it in measured.faults if it.step == pair["first"])
+            on += f", begun {'during' if pair['when'] == 'during' else 'in the recovery from'} {first}"
     if fault.does.at_points and "point" in fault.evidence:
         return points.describe(fault) + words.visible(on)
     return words.visible(f"{fault.nemesis} {fault.target}".strip() + on)

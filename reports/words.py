@@ -26,6 +26,7 @@ MARK = {Validity.YES: "✓", Validity.NO: "✕", Validity.UNKNOWN: "?", Validity
 _LIST_EDGE = 3
 _TEXT_LIMIT = 200
 _MESSAGE_LIMIT = 1_000
+_LONG_READ = 8
 _MICRO_OPERATIONS = 8
 _LONGEST_SECRET = 512
 _LONG_WORD = re.compile(r"\S{120,}")
@@ -180,7 +181,7 @@ def _described(call: Call) -> str:
     if isinstance(answered, list) and len(answered) == 2 and answered[0] == key:
         answered = answered[1]
     if f == "read":
-        return f"read {_compact(key)}" + (f" → {_compact(answered)}" if call.type == "ok" else "")
+        return f"read {_compact(key)}" + (f" → {_around_repeat(answered)}" if call.type == "ok" else "")
     if f == "delete" and argument is None:
         said = f"delete {_compact(key)}"
     elif f == "cas" and isinstance(argument, list) and len(argument) == 2:
@@ -188,6 +189,17 @@ def _described(call: Call) -> str:
     else:
         said = f"{f} {_compact(argument)} to {_compact(key)}"
     return said + ("" if answered is None else f" → {_compact(answered)}")
+
+
+def _around_repeat(read: Any) -> str:
+    """Describe what was read. A long list that has an element twice is shortened around both, since they matter."""
+    if isinstance(read, list) and len(read) > _LONG_READ:
+        seen: dict[int | str, int] = {}
+        for at, element in enumerate(read):
+            if isinstance(element, int | str) and (first := seen.setdefault(element, at)) != at:
+                twice = f"{_compact(element)},{' …' if at > first + 1 else ''} {_compact(element)}"
+                return f"[{'… ' if first else ''}{twice}{', …' if read[at + 1 :] else ''}] ({len(read):,} in all)"
+    return _compact(read)
 
 
 def _is_of_log(asked: list[Any]) -> bool:

@@ -2,7 +2,8 @@
 
 The verdict is vacuous if fewer than OK_OPERATIONS operations succeeded, if all operations of one kind failed,
 if a planned nemesis injected no fault, if no operation was in flight during its faults, or if there is no
-proof that a fault took effect, or the system's own traffic refutes it (refuted.py).
+proof that a fault took effect, or the system's own traffic refutes it (refuted.py). A pair of faults also needs
+proof of their order (pairs.py).
 
 A hunt, which counts the proven kinds of fault itself, may allow a run of faults back to back to skip some. These are
 then named in a warning.
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.runs.maintained import broken_actions, untested_actions
+from crosswind.checkers.runs.pairs import proven_pairs, unproven_pairs
 from crosswind.checkers.runs.refuted import refuted, unconfirmed
 from crosswind.checkers.runs.under_faults import exposed
 from crosswind.checkers.runs.upgrades import failing_while_mixed, unfinished_upgrades, unproven_upgrades
@@ -55,13 +57,14 @@ def coverage(history: History) -> Verdict:
     struck = Counter(fault.word for fault in faults)
     effect = " that all took effect" if proven == len(faults) else f", {proven} of which took effect"
     under = f"under {count(len(faults), 'fault')}{effect}" if faults else "without faults"
+    under += f", with {count(len(paired), 'proven pair')}" if (paired := proven_pairs(history)) else ""
     slow = slow_connects(history)
     unread = list(_unread(history))
     too_few = [] if workloads_of(history) else list(_too_few(invoked, ok, history))
     for reasons in (unread, too_few):
         if slow and reasons:
             reasons[0] += f"; {slow}"
-    no_effect = list(_no_effect(history, faults))
+    no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
     may_skip = proven and history.facts.get("back_to_back", {}).get("may_skip")
     return conclude(
         NAME,

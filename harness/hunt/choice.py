@@ -1,8 +1,9 @@
 """Chooses a hunt's next run: breadth first, then depth.
 
-A broad run gives many kinds of fault a turn each, under several workloads (Groce et al., Swarm Testing, 2012). A deep
-run stays with one fault: at one crash point after another, beside a second fault, or for longer than usual.
-Each choice has a weight, which is divided by the number of its tries. The weights hold for all systems.
+A broad run gives many kinds of fault a turn each, under several workloads (Groce et al., Swarm Testing, 2012). A run of
+pairs does so for the least tried pairs of faults (pair_choice.py). A deep run stays with one fault: at one crash point
+after another, again and again, or for longer than usual.
+Each fault and workload has a weight, which is divided by the number of its tries. The weights hold for all systems.
 """
 
 from __future__ import annotations
@@ -10,16 +11,18 @@ from __future__ import annotations
 import math
 import statistics
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from random import Random
 from typing import TypeVar
 
 from msgspec.structs import replace
 
 from crosswind.harness.defaults import AUTO_RATE
-from crosswind.harness.hunt.space import CALM, Space, fitted, has_keys
+from crosswind.harness.hunt.pair_choice import PairChooser
+from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space, fitted, has_keys
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
+from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.reports.hunt.journal import (
     HOT_KEY,
     LARGE_VALUES,
@@ -41,8 +44,8 @@ WORKLOADS = {
     **dict.fromkeys(("register", "watch", "set"), 4.5),
     **dict.fromkeys(("counter", "bank", "lock", "unique-ids"), 1.5),
 }
-# The weights of our other workloads, of the user's own, and of those that --include adds.
-USUAL, OWN, INCLUDED = 3.0, 8.0, 20.0
+# The weights of our other workloads, and of those that the user defines or includes.
+USUAL, OWN = 3.0, 8.0
 # {a fault's need: factors of the workloads that suit it}. Lists and sets show each write that a crash has lost.
 # A set overwrites nothing, so all of its files matter, and all of them must be handed over.
 # Compaction removes what watches read. A wrong clock lets an old value win over a new one.
@@ -53,39 +56,35 @@ SUITED = {
     "maintenance": {"watch": 2},
     "clock": {"register": 2},
 }
-# The factor of a single node, and a further one for faults that expect other nodes to take over.
-ONE_NODE, WITHOUT_PEERS = 0.4, 0.3
+# The factor of a single node. It counts twice for faults that expect other nodes to take over.
+ONE_NODE = 0.4
 # Its factor at crash points: it is back soonest, and no replica hides what it has lost.
 ONE_NODE_AT_POINTS = 1.3
 # Each failure multiplies the weight of its cause: a crash point that can be avoided, a fault, or a workload alone.
+# A fault without effect, such as a crash point in a system without files, counts as one that failed.
 FAILED_POINT, FAILED_FAULT, FAILED_WORKLOAD = 0.7, 0.2, 0.02
-# The same for a fault that took no effect, such as a crash point in a system without files.
-NO_EFFECT = 0.3
 # A deep run counts so much for other node counts, and for other harms at crash points.
 KIN = 0.3
 JITTER = 0.1
-# While something is untried, so many broad runs go beside each deep one. Later the two take turns.
-BROAD_PER_DEEP = 2
-# What was not tried yet goes first, up to so many times. A hunt cannot pass without a workload that was asked for.
-UNTRIED, ASKED, ASKED_TRIES = 100, 1000, 3
+# The shares of the runs, once each fault has had a turn.
+SHARES = {"pairs": 4, "deep": 2, "broad": 1}
+# What was not tried yet goes first, up to so many times.
+ASKED_TRIES = 3
 # The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
 MOST_KINDS, MOST_WORKLOADS = 12, 3
-# (operations a second, clients), for a share of the deep runs. Without faults, only contention can show a bug.
-LOADS, FIXED_LOAD_SHARE = ((80.0, 12), (200.0, 24), (40.0, 6)), 0.2
+# (operations a second, clients). Without faults, only contention can show a bug.
 CONTENTION = (300.0, 24)
 CLIENTS = 24
 CALM_S, SHORTEST_S, USUAL_S, CRASH_POINTS_S = 3.0, 5.0, 10.0, 30.0
 # A broad run's load lasts so many times as long as the start and the end of a run usually do; a deep run's half that.
 LOAD_PER_OVERHEAD = 4
-# A run has room for about three faults in this time, multiplied by the system's pace.
-PACED_S = 7.0
 # The first guess for the turn of a plain outage: this time, and the second for each unit of pace.
 TURN_S = (1.0, 0.6)
 # Beside that, a turn that waits for elections or for a node to catch up; and one that lets the system serve.
 SLOW, SLOW_NEEDS = 1.7, frozenset({"elections", "members", "points", "disk", "disk-files"})
 LIGHT, OUTAGE_NEEDS = 0.3, frozenset({"kill", "pause", "cut"})
-# Outages fill at most this share of a broad run. It lasts for so many rounds, if the hunt has the time.
-OUTAGE_SHARE, ROUNDS = 0.8, 3
+# Outages fill at most this share of a broad run.
+OUTAGE_SHARE = 0.8
 # The largest share of the hunt for one run, unless its faults need more.
 # Crash points get twice that, and slow failovers three times.
 LARGEST_SHARE = 1 / 9
@@ -104,9 +103,11 @@ class Chooser:
         self._space = space
         self._running: list[Mix] = []
         self._led = Counter[tuple[str, int]]()  # deep runs by their first fault and their nodes
-        self._broad = Counter[int]()  # broad runs by their nodes
+        self._runs = Counter[tuple[str, int]]()  # by their sort, as in SHARES, and their nodes
+        self._pair_chooser = PairChooser(space)
+        self._has_calibrated = False  # a broad run has ended, and shown how long turns take
         self._uses = Counter[str]()  # runs by each workload, fault and shape
-        self._pairs = Counter[tuple[str, str, int]]()
+        self._met = Counter[tuple[str, str, int]]()
         self._failed = Counter[tuple[Name, str, int]]()
         self._in_vain = Counter[str]()
         self._spoiled = Counter[str]()  # runs without a verdict in a row, by each workload and fault
@@ -123,12 +124,11 @@ class Chooser:
     def count(self, mix: Mix) -> None:
         """Note that a run with this mix has begun."""
         self._running.append(mix)
-        if _is_broad(mix):
-            self._broad[mix.nodes] += 1
-        else:
-            self._led[mix.nemeses[0], mix.nodes] += 1
-        self._uses.update([*mix.workloads, *mix.nemeses, *mix.shapes])
-        self._pairs.update((it, fault, mix.nodes) for it in mix.workloads for fault in mix.nemeses)
+        self._runs[_sort(mix), mix.nodes] += 1
+        self._led[mix.nemeses[0], mix.nodes] += _sort(mix) == "deep"
+        self._uses.update([*mix.workloads, *_singles(mix), *mix.shapes])
+        self._met.update((it, fault, mix.nodes) for it in mix.workloads for fault in mix.nemeses)
+        self._pair_chooser.count(mix)
 
     def learn(self, outcome: Outcome) -> None:
         """Steer away from the cause of a failure, since it would mask other bugs, and from faults without effect."""
@@ -140,7 +140,9 @@ class Chooser:
             self._running.remove(mix)
             self._learn_from_drawn(outcome)
         if outcome.is_judged or failure:
-            self._tried.update(mix.workloads, outcome.faults_tried, mix.shapes if outcome.is_judged else ())
+            # A half of a pair hits only one node, so it does not replace a turn of its own.
+            faults = () if mix.turns else outcome.faults_tried
+            self._tried.update(mix.workloads, faults, mix.shapes if outcome.is_judged else ())
         if failure is not None:
             key = failure.name, outcome.failed_workload, mix.nodes
             self._failed[key] += is_drawn or not self._failed[key]
@@ -159,22 +161,25 @@ class Chooser:
         self._masking = self._known.union(*self._blamed.values())
 
     def _learn_from_drawn(self, outcome: Outcome) -> None:
-        mix, parts = outcome.attempt.mix, (*outcome.attempt.mix.workloads, *outcome.attempt.mix.nemeses)
+        mix = outcome.attempt.mix
+        parts = (*mix.workloads, *(_singles(mix) or [ALL_PAIRS]))
+        self._pair_chooser.learn(outcome)
+        self._has_calibrated |= _sort(mix) == "broad"
         had_no_effect = outcome.ending == "vacuous" and not outcome.faults
-        if not outcome.stall_s:
+        if not outcome.stall_s and not mix.turns:
             self._in_vain.update({*map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ()))})
         if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
             self._spoiled.update(parts)
         elif outcome.is_judged:
-            for part in (*mix.workloads, *outcome.faults_tried):
+            for part in parts if mix.turns else (*mix.workloads, *outcome.faults_tried):
                 del self._spoiled[part]
         if outcome.reached == "load" and outcome.failure is None:
             self._overheads_s.append(outcome.took_s - mix.time_limit_s - mix.quiet_s)
-        if outcome.ending == "yes" and _is_broad(mix) and outcome.faults:
+        if outcome.ending == "yes" and _sort(mix) == "broad" and outcome.faults:
             costs = [self._cost(fault, mix.nodes) for fault in outcome.effective or mix.nemeses]
             self._turns_s[mix.nodes].append(mix.time_limit_s / outcome.faults / statistics.mean(costs))
         lead = mix.nemeses[0], mix.nodes
-        if outcome.ending == "unknown" and not _is_broad(mix) and lead not in self._retried:
+        if outcome.ending == "unknown" and _sort(mix) == "deep" and lead not in self._retried:
             self._retried.add(lead)  # a run without a verdict is suspicious, and does not count as a try
             self._led[lead] -= 1
 
@@ -187,10 +192,13 @@ class Chooser:
         if calm and not space.has_worked and all(it.nemeses != CALM for it in self._running):
             mix = self._calm(rng, calm[0])
         else:
-            possible = [it for it in possible if it[0] == NO_FAULT or self._turn_s(it[1]) * 1.5 <= most_s]
+            possible = [it for it in possible if it[0] == NO_FAULT or self._cost_s(*it) * 1.5 <= most_s]
             if not possible or (all(fault == NO_FAULT for fault, _ in possible) and len(space.faults) > 1):
                 return None
-            mix = self._broad_mix(rng, possible, most_s) or self._deep_mix(rng, possible, most_s)
+            makers = {"broad": self._broad_mix, "pairs": self._pairs_mix, "deep": self._deep_mix}
+            mix = next(
+                filter(None, (makers[it](rng, possible, most_s) for it in self._sorts(possible, most_s)))
+            )
         if mix.time_limit_s > most_s:
             return None
         return replace(self._shaped(rng, mix, most_s), seed=rng.randrange(1, 1_000_000))
@@ -198,35 +206,122 @@ class Chooser:
     def _calm(self, rng: Random, nodes: int) -> Mix:
         return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
 
-    def _broad_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
-        """Return a run of faults that take turns, or None if a deep run is due."""
+    def _sorts(self, possible: Sequence[tuple[str, int]], most_s: float) -> list[str]:
+        """Return the sorts of run, the most urgent first.
+
+        While faults are untried, broad runs and runs of pairs alternate, and a deep run goes beside two of them.
+        """
+        begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
+        begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
+        due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
+        if self._pair_chooser.has_asked_due and not any(map(self._space.is_asked, due)):
+            return ["pairs", "broad", "deep"]
+        if not due:
+            sorts = sorted(SHARES, key=lambda sort: begun[sort] / SHARES[sort])
+            return ["broad", *sorts] if self._keys_are_due(most_s) else sorts
+        running = Counter(_sort(it) for it in self._running if it.nemeses != CALM)
+        if running.total() - running["deep"] > 2 * running["deep"]:
+            return ["deep"]
+        # A named fault that is never tried costs the hunt its pass.
+        is_free = self._has_calibrated and not any(map(self._space.is_asked, due))
+        # The faults of a spoiled run join no pair until smaller runs have cleared them.
+        most = 1 if any(self._spoiled[it] for it in due) else begun["broad"]
+        return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
+
+    def _mixable(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
+        """Return the (fault, nodes) that may share a run with other faults."""
         mixable = [it for it in possible if it[0] != NO_FAULT and self._harms[it[0]] not in self._masking]
         kinds = Counter(nodes for _, nodes in mixable)
-        mixable = [it for it in mixable if kinds[it[1]] > 1]
+        return [it for it in mixable if kinds[it[1]] > 1]
+
+    def _nodes(self, rng: Random, sort: str, counts: Iterable[int]) -> int:
+        """Return the node count that this sort of run has had least."""
+        return _best(rng, {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts})
+
+    def _room_s(self, nodes: int, most_s: float) -> float:
+        """Return the most seconds of load for a run whose faults take turns."""
+        slow_s = min(3 * self._share_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
+        return min(most_s, max(min(3 * USUAL_S, 1.4 * self._share_s), slow_s))
+
+    def _length_of_turns_s(self, round_s: float, room_s: float) -> float:
+        """Return the seconds of load for three rounds of turns, if there is room."""
+        return max(CALM_S, math.floor(10 * min(room_s, max(USUAL_S, self._worthwhile_s, 3 * round_s))) / 10)
+
+    def _pairs_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+        """Return a run of the least tried pairs of faults, or None if there is no pair or no time for one."""
+        usable = {it for it in possible if it[0] != NO_FAULT and self._harms[it[0]] not in self._masking}
+        # A fault that has spoiled a run, or has never had an effect, must prove itself alone first.
+        in_vain = {it for it, _ in usable if self._in_vain[_family(it)]} - self._tried
+        usable = {it for it in usable if it[0] not in in_vain and not self._spoiled[it[0]]}
+
+        def cost_s(pair: Pair, nodes: int) -> float:
+            costs_s = sorted(self._cost_s(half, nodes) for half in pair[:2])
+            return costs_s[0] / 2 + costs_s[1]  # one calm time serves both
+
+        fitting = {
+            nodes: fit
+            for nodes, pairs in self._space.pairs.items()
+            if (fit := [it for it in pairs if {(it.first, nodes), (it.second, nodes)} <= usable])
+            and 3 * self._turn_s(nodes) <= most_s
+        }
+        if not fitting:
+            return None
+        nodes = self._nodes(rng, "pairs", fitting)
+        room_s, turns, round_s = self._room_s(nodes, most_s), list[str](), 0.0
+        weights = {
+            fault: self._fault_weight(fault, nodes) * (USUAL if self._is_due(fault) else 1)
+            for fault, count in possible
+            if count == nodes
+        }
+        for pair in self._pair_chooser.in_order(rng, fitting[nodes], nodes, weights):
+            # More are planned than are likely to fit, since the next run takes those that had no turn.
+            if round_s > 1.5 * room_s or len(turns) >= max(1, 2 * MOST_KINDS >> self._spoiled[ALL_PAIRS]):
+                break
+            turns.append(str(pair))
+            round_s += cost_s(pair, nodes)
+        while turns and not self._workloads(kinds_in(turns), nodes):
+            turns.pop()
+        if not turns:
+            return None
+        turns.sort(key=lambda word: any(does_of(it).opt_in for it in kinds_in([word])))  # their damage stays
+        faults, length_s = kinds_in(turns), self._length_of_turns_s(round_s, room_s)
+        return Mix(
+            self._shared(rng, faults, nodes), faults, nodes, 1, length_s, AUTO_RATE, CLIENTS, turns=(*turns,)
+        )
+
+    def _broad_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+        """Return a run of faults that take turns, or None if no two faults can share one."""
+        mixable = self._mixable(possible)
         due = [nodes for fault, nodes in mixable if self._is_due(fault)]
-        broad = sum(map(_is_broad, self._running))
-        deep = sum(not _is_broad(it) and it.nemeses != CALM for it in self._running)
-        lacks_breadth = due or self._keys_are_due(most_s)
-        is_next = broad <= BROAD_PER_DEEP * deep if lacks_breadth else self._broad.total() < self._led.total()
         if self._keys_are_due(most_s) and most_s < (1 - KEYS_WAIT) * self._space.options.time_s:
             tried = [it for it in mixable if not self._is_due(it[0])]
             mixable, due = (tried, []) if tried else (mixable, due)
-        if not mixable or not is_next:
+        if not mixable:
             return None
-        counts = {nodes: (ONE_NODE if nodes == 1 else 1) / (1 + self._broad[nodes]) for _, nodes in mixable}
-        nodes = due[0] if due else _best(rng, counts)
+        nodes = due[0] if due else self._nodes(rng, "broad", dict.fromkeys(count for _, count in mixable))
         costs = {fault: self._cost(fault, nodes) for fault, count in mixable if count == nodes}
-        scores = {
-            fault: UNTRIED * self._fault_weight(fault, nodes) / max(1, cost) / (1 + self._spoiled[fault]) ** 2
-            if self._is_due(fault)
-            else math.sqrt(self._fault_weight(fault, nodes) / cost)
-            * rng.uniform(0.5, 1)
-            / (1 + self._uses[fault])
-            for fault, cost in costs.items()
-        }
-        turn_s, share_s = self._turn_s(nodes), self._share_s
-        slow_s = min(3 * share_s, max(5 * turn_s, self._worthwhile_s))
-        room_s = min(most_s, max(min(3 * USUAL_S, 1.4 * share_s), slow_s))
+        # The dearest kinds seldom fit into a short hunt. Each seed begins at another one, so that ten reach them all.
+        dear = [fault for fault, cost in costs.items() if cost == SLOW]
+        start = self._space.options.seed % max(1, len(dear))
+        dear = [it for it in (*dear[start:], *dear[:start]) if self._is_due(it)]
+        favoured = dear[:1] if self._has_calibrated or not self._runs["broad", nodes] else []
+
+        def score(fault: str) -> tuple[bool, bool, int, bool, float]:
+            """Draw a place in the order. Weights matter most in the first runs, so that later ones differ by seed."""
+            weight = self._fault_weight(fault, nodes) / max(1, costs[fault]) / (1 + self._uses[fault])
+            is_due, drawn = (
+                self._is_due(fault),
+                weight ** (0.5 if self._has_calibrated else 4) / rng.expovariate(1),
+            )
+            return (
+                is_due and self._space.is_asked(fault),
+                is_due,
+                -self._spoiled[fault],
+                fault in favoured,
+                drawn,
+            )
+
+        turn_s, room_s = self._turn_s(nodes), self._room_s(nodes, most_s)
         size = MOST_KINDS if due else rng.randint(3, MOST_KINDS)
 
         def fits(group: Sequence[str], other: str) -> bool:
@@ -234,45 +329,37 @@ class Chooser:
             needed_s = turn_s * sum(costs[it] for it in (*group, other))
             return len(group) < size and (needed_s <= share * room_s or len(group) < 2)
 
-        faults = self._group(rng, scores, MOST_KINDS, fits)
+        faults = self._group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
+        if faults[0] in favoured:  # the likeliest fault should not wait for it
+            faults[:2] = reversed(faults[:2])
         faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
         while not self._workloads(faults, nodes):
             faults.pop()
-        wanted_s = max(USUAL_S, self._worthwhile_s, ROUNDS * turn_s * sum(costs[it] for it in faults))
-        length_s = max(CALM_S, math.floor(10 * min(room_s, wanted_s)) / 10)
+        length_s = self._length_of_turns_s(turn_s * sum(costs[it] for it in faults), room_s)
         workload = self._shared(rng, faults, nodes)
         return Mix(workload, tuple(faults), nodes, 1, length_s, AUTO_RATE, CLIENTS, back_to_back=True)
 
     def _deep_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix:
-        leads = {lead: self._depth_score(*lead) for lead in possible}
-        fault, nodes = _best(rng, leads)
+        named = [
+            it for it in possible if it[0] != NO_FAULT and self._space.is_asked(it[0]) and self._is_due(it[0])
+        ]
+        fault, nodes = _best(rng, {lead: self._depth_score(*lead) for lead in named or possible})
         if fault == NO_FAULT:
             return self._calm(rng, nodes)
-        alone, at_points = self._space.alone, _family(fault) == CRASH_POINT
-        ways = ["pair", "pair", "alone"] + ["long"] * (not at_points and self._cost(fault, nodes) != LIGHT)
+        at_points, least_s = _family(fault) == CRASH_POINT, self._space.alone[fault, nodes].length_s
         begins_alone = not self._led[fault, nodes] and self._weight(fault) > does_of("pause").hunt_weight
-        way = (
-            "alone"
-            if begins_alone
-            else "long"
-            if "long" in ways and self._is_due(LONG_FAULTS)
-            else rng.choice(ways)
-        )
-        others = [it for it, count in possible if count == nodes and alone[it, nodes].length_s <= most_s]
-        faults = self._paired(rng, fault, nodes, others) if way == "pair" else (fault,)
-        least_s = max(alone[it, nodes].length_s for it in faults)
-        stretch = STRETCH if way == "long" and STRETCH * least_s <= min(most_s, 2 * self._share_s) else 1.0
-        takes_turns = least_s > most_s or (len(faults) == 1 and stretch == 1 and not at_points)
-        length_s = max(CALM_S, self._length_s(rng, faults, nodes, most_s, stretch))
-        is_fixed = not begins_alone and rng.random() < FIXED_LOAD_SHARE
-        rate, clients = rng.choice(LOADS) if is_fixed else (None, CLIENTS)
+        may_be_long = not (at_points or begins_alone or named) and self._cost(fault, nodes) != LIGHT
+        is_long = may_be_long and (self._is_due(LONG_FAULTS) or rng.choice((True, False, False)))
+        stretch = STRETCH if is_long and STRETCH * least_s <= min(most_s, 2 * self._share_s) else 1.0
+        takes_turns = least_s > most_s or (stretch == 1 and not at_points)
+        length_s = max(CALM_S, self._length_s(rng, fault, nodes, most_s, stretch))
         return Mix(
-            self._shared(rng, faults, nodes, 1 if is_fixed or begins_alone else 2),
-            faults,
+            self._shared(rng, [fault], nodes, 1 if begins_alone else 2),
+            (fault,),
             nodes,
             time_limit_s=length_s if takes_turns else max(length_s, stretch * least_s),
-            rate=rate or AUTO_RATE,
-            concurrency=clients,
+            rate=AUTO_RATE,
+            concurrency=CLIENTS,
             back_to_back=takes_turns,
             stretch=stretch,
         )
@@ -283,7 +370,6 @@ class Chooser:
         factor = 1 if nodes > 1 else ONE_NODE_AT_POINTS if at_points else ONE_NODE
         kin = sum(runs for (it, _), runs in self._led.items() if _family(it) == _family(fault))
         tries = (1 - KIN) * self._led[fault, nodes] + KIN * kin
-        factor *= ASKED if self._space.is_asked(fault) and fault != NO_FAULT and self._is_due(fault) else 1
         return factor * self._fault_weight(fault, nodes) / (1 + tries)
 
     def _shaped(self, rng: Random, mix: Mix, most_s: float) -> Mix:
@@ -297,7 +383,7 @@ class Chooser:
             return replace(mix, workload=_best(rng, keyed), keys=KEYS, time_limit_s=length_s)
         quiet_s = QUIET_S * (rng.choice((1, 2, 6)) if self._uses[QUIET_TIME] > 1 else 1)
         quiet_s = min(quiet_s, max(QUIET_S, round(self._share_s)))
-        fits_quiet = mix.time_limit_s + quiet_s <= most_s and self._uses.total() > 0
+        fits_quiet = mix.time_limit_s + quiet_s <= most_s and self._uses.total() > 0 and not self._owes_faults
         shaped = fitted(
             replace(
                 mix,
@@ -316,18 +402,32 @@ class Chooser:
 
     def _keys_are_due(self, most_s: float) -> bool:
         """Return whether a run with many keys is due. Writing and reading them takes as long as its load."""
-        runs = self._broad.total() + self._led.total()
-        is_due = self._is_due(MANY_KEYS) or runs >= MANY_KEYS_EVERY * (1 + self._uses[MANY_KEYS])
+        is_due = self._is_due(MANY_KEYS) or self._runs.total() >= MANY_KEYS_EVERY * (
+            1 + self._uses[MANY_KEYS]
+        )
         usable = (it for it in self._space.workloads if it not in self._space.left_out)
-        return is_due and most_s >= 3 * max(CALM_S, USUAL_S) and any(map(has_keys, usable))
+        return (
+            is_due
+            and most_s >= 3 * max(CALM_S, USUAL_S)
+            and any(map(has_keys, usable))
+            and not self._owes_faults
+        )
+
+    @property
+    def _owes_faults(self) -> bool:
+        """Return whether a named fault still waits for its first effect. It goes before the shapes that cost time."""
+        named = [it for it in self._space.faults if it != NO_FAULT and self._space.is_asked(it)]
+        return any(it not in self._tried and self._misses(it) < ASKED_TRIES for it in named)
 
     def _is_due(self, word: str) -> bool:
         """Return whether a workload, fault or shape was not tried, and neither runs now nor has often failed to."""
-        is_running = any(word in (*it.workloads, *it.nemeses, *it.shapes) for it in self._running)
-        # A run that another of its parts may have spoiled is no miss.
-        misses = self._uses[word] - min(self._spoiled[word], MOST_KINDS.bit_length() - 1)
-        misses += self._in_vain[_family(word)]
-        return word not in self._tried and not is_running and misses < ASKED_TRIES
+        is_running = any(word in (*it.workloads, *_singles(it), *it.shapes) for it in self._running)
+        return word not in self._tried and not is_running and self._misses(word) < ASKED_TRIES
+
+    def _misses(self, word: str) -> int:
+        """Count the runs that should have tried a word. One that another of its parts may have spoiled is no miss."""
+        spoiled = min(self._spoiled[word], MOST_KINDS.bit_length() - 1)
+        return self._uses[word] - spoiled + self._in_vain[_family(word)]
 
     @property
     def _share_s(self) -> float:
@@ -342,28 +442,25 @@ class Chooser:
         """Return how long the turn of a plain outage usually takes."""
         return statistics.median([TURN_S[0] + TURN_S[1] * self._space.system.pace, *self._turns_s[nodes]])
 
+    def _cost_s(self, fault: str, nodes: int) -> float:
+        return self._turn_s(nodes) * self._cost(fault, nodes)
+
     def _cost(self, fault: str, nodes: int) -> float:
         """Return how long a fault's turn takes, beside that of a plain outage."""
-        plan = self._space.alone.get((fault, nodes))  # a resumed hunt may have other options
-        if plan is None or is_own(fault):
+        needs = self._space.needs.get((fault, nodes))  # a resumed hunt may have other options
+        if needs is None or is_own(fault):
             return 1.0
-        return SLOW if plan.needs & SLOW_NEEDS else 1.0 if plan.needs & OUTAGE_NEEDS else LIGHT
+        return SLOW if needs & SLOW_NEEDS else 1.0 if needs & OUTAGE_NEEDS else LIGHT
 
     def _weight(self, word: str) -> float:
-        if word in self._space.options.include:
-            return INCLUDED
-        return (
-            OWN
-            if is_own(word)
-            else does_of(word).hunt_weight
-            if Aimed.parse(word).name in NEMESES
-            else WORKLOADS.get(word, USUAL)
-        )
+        if is_own(word) or word in self._space.options.include:
+            return OWN
+        return does_of(word).hunt_weight if Aimed.parse(word).name in NEMESES else WORKLOADS.get(word, USUAL)
 
     def _fault_weight(self, fault: str, nodes: int) -> float:
         weight = self._weight(fault)
-        weight *= WITHOUT_PEERS if fault in NEMESES and NEMESES[fault].min_nodes > nodes else 1
-        weight *= NO_EFFECT ** self._in_vain[_family(fault)]
+        weight *= ONE_NODE if fault in NEMESES and NEMESES[fault].min_nodes > nodes else 1
+        weight *= FAILED_FAULT ** self._in_vain[_family(fault)]
         for (name, _, count), times in self._failed.items():
             if fault != NO_FAULT and self._harms[fault] in name.faults:
                 share = (1 if count == nodes or name.place else 0.5) / len(name.faults)
@@ -373,12 +470,12 @@ class Chooser:
     def _workloads(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
         """Return {workload that can run with these faults: its score}."""
         space, scores = self._space, {}
-        needs = {need for fault in faults for need in space.alone[fault, nodes].needs}
+        needs = {need for fault in faults for need in space.needs[fault, nodes]}
         suited = [SUITED[need] for need in SUITED if need in needs]
         for workload in space.workloads:
             if space.allows(Mix(workload, tuple(faults), nodes)):
                 weight = self._weight(workload) * math.prod(it.get(workload, 1) for it in suited)
-                together = sum(self._pairs[workload, fault, nodes] for fault in faults) / len(faults)
+                together = sum(self._met[workload, fault, nodes] for fault in faults) / len(faults)
                 scores[workload] = weight / (1 + together) / (1 + self._uses[workload] / 6)
         for (name, workload, count), times in self._failed.items():
             if name.faults == CALM and count == nodes and workload in scores:
@@ -389,13 +486,13 @@ class Chooser:
         """Return the workloads of a run as one word: the best for its faults, and those that are due."""
         space, scores = self._space, self._workloads(faults, nodes)
         best, least = _best(rng, scores), FAILED_WORKLOAD * 2 * max(scores.values())
-        for workload in [it for it in scores if self._is_due(it) or it == best]:
-            is_asked = self._is_due(workload) and space.is_asked(workload)
-            # A user's own workload runs alone, so it must lead.
-            scores[workload] *= (
-                ASKED * UNTRIED if is_asked else ASKED if workload == best or is_own(workload) else UNTRIED
-            )
-        scores = {it: score for it, score in scores.items() if score >= least}
+
+        def rank(workload: str) -> tuple[bool, bool, bool, float]:
+            is_due = self._is_due(workload)
+            # A user-defined workload runs alone, so it must lead.
+            leads = workload == best or (is_due and is_own(workload))
+            jittered = scores[workload] * rng.uniform(1 - JITTER, 1 + JITTER)
+            return is_due and space.is_asked(workload), leads, is_due, jittered
 
         def fits(group: Sequence[str], other: str) -> bool:
             together = Mix("+".join([*group, other]), tuple(faults), nodes)
@@ -405,56 +502,44 @@ class Chooser:
                 and space.allows(together)
             )
 
-        return "+".join(self._group(rng, scores, MOST_WORKLOADS + 1, fits))
+        ranked = sorted(
+            (it for it in scores if scores[it] >= least or self._is_due(it)), key=rank, reverse=True
+        )
+        return "+".join(self._group(ranked, MOST_WORKLOADS + 1, fits))
 
     def _group(
-        self, rng: Random, scores: Mapping[str, float], most: int, fits: Callable[[Sequence[str], str], bool]
+        self, ranked: Sequence[str], most: int, fits: Callable[[Sequence[str], str], bool]
     ) -> list[str]:
-        """Return the best words that fit together. Those of spoiled runs go into ever smaller groups."""
-        first, *others = sorted(scores, key=lambda word: -scores[word] * rng.uniform(1 - JITTER, 1 + JITTER))
+        """Return the first words that fit together. Those of spoiled runs go into ever smaller groups."""
+        first, *others = ranked
         group = [first]
         for other in others:
             if fits(group, other) and len(group) < most >> max(self._spoiled[it] for it in (*group, other)):
                 group.append(other)
         return group
 
-    def _paired(self, rng: Random, fault: str, nodes: int, others: Sequence[str]) -> tuple[str, ...]:
-        """Add one or two faults that overlap with the first."""
-        faults = [fault]
-        for _ in range(rng.choice((1, 1, 2))):
-            # Two faults that end nodes would mostly find each other's nodes down.
-            kills = any(self._kills(it, nodes) for it in faults)
-            scores = {
-                other: self._fault_weight(other, nodes) / (1 + self._uses[other])
-                for other in others
-                if other not in (NO_FAULT, *faults)
-                and self._harms[other] not in self._masking
-                and not (kills and self._kills(other, nodes))
-                and self._workloads([*faults, other], nodes)
-            }
-            faults += [_best(rng, scores)] if scores else []
-        return tuple(faults)
-
-    def _kills(self, fault: str, nodes: int) -> bool:
-        return bool(self._space.alone[fault, nodes].needs & {"kill", "members"})
-
-    def _length_s(
-        self, rng: Random, faults: Sequence[str], nodes: int, most_s: float, stretch: float
-    ) -> float:
+    def _length_s(self, rng: Random, fault: str, nodes: int, most_s: float, stretch: float) -> float:
         """Return the seconds of load of a deep run. Later runs may be longer, for bugs that need much data."""
-        share_s, pace = self._share_s, stretch * self._space.system.pace
-        times = rng.choice((1, 1, 2, 4)) if self._led[faults[0], nodes] > 3 else 1
-        at_points = [_family(fault) == CRASH_POINT for fault in faults]
-        usual_s = (
-            min(2 * share_s, times * CRASH_POINTS_S) if any(at_points) else min(share_s, times * USUAL_S)
+        times, most_share_s = (
+            rng.choice((1, 1, 2, 4)) if self._led[fault, nodes] > 3 else 1,
+            2 * self._share_s,
         )
-        paced_s = 0 if nodes == 1 or all(at_points) else min(2 * share_s, times * PACED_S * pace)
-        worthwhile_s = min(2 * share_s, self._worthwhile_s / 2)
-        return math.floor(10 * min(most_s, max(usual_s, paced_s, worthwhile_s))) / 10
+        if _family(fault) == CRASH_POINT:
+            wanted_s = times * CRASH_POINTS_S
+        else:  # room for some faults, however slowly the system fails over
+            wanted_s = max(
+                min(self._share_s, times * USUAL_S), times * stretch * 5 * self._turn_s(nodes) * (nodes > 1)
+            )
+        return math.floor(10 * min(most_s, most_share_s, max(wanted_s, self._worthwhile_s / 2))) / 10
 
 
-def _is_broad(mix: Mix) -> bool:
-    return mix.back_to_back and len(mix.nemeses) > 1
+def _sort(mix: Mix) -> str:
+    return "pairs" if mix.turns else "broad" if mix.back_to_back and len(mix.nemeses) > 1 else "deep"
+
+
+def _singles(mix: Mix) -> tuple[str, ...]:
+    """Return the faults that a run has outside of pairs."""
+    return () if mix.turns else mix.nemeses
 
 
 def _family(fault: str) -> str:

@@ -1,4 +1,4 @@
-"""The account of a hunt: what became of each workload, kind of fault, node count, shape, crash point and run.
+"""The account of a hunt: what became of each workload, kind of fault, pair, node count, shape, crash point and run.
 
 It starts from all that there is, and counts a case as tried only on the evidence of a judged run.
 """
@@ -11,6 +11,7 @@ from itertools import product
 
 from crosswind.harness.hunt.space import Space
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START
+from crosswind.nemesis.pairs import Pair
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.hunt.journal import SHAPE_FIELDS, Mix, Outcome
 from crosswind.reports.hunt.names import NO_FAULT
@@ -20,6 +21,7 @@ from crosswind.reports.hunt.units import (
     FAILOVERS,
     FAULTS,
     NODES,
+    PAIRS,
     POINTS,
     RUNS,
     SHAPES,
@@ -47,6 +49,7 @@ def account_of(space: Space, outcomes: Sequence[Outcome]) -> Account:
     _enter_choices(account, space, NODES, [f"nodes={count}" for count in space.known_nodes], outcomes)
     _enter_choices(account, space, SHAPES, [*SHAPE_FIELDS], outcomes)
     _enter_deletes(account, outcomes)
+    _enter_pairs(account, space, outcomes)
     _enter_combinations(account, space, outcomes)
     _enter_points(account, outcomes)
     _enter_failover(account, outcomes)
@@ -88,8 +91,29 @@ def _enter_choices(
 def _had_no_turn(outcome: Outcome, fault: str) -> bool:
     was_reached = fault in (*outcome.effective, *outcome.unproven)
     return outcome.ending == "cut" or (
-        outcome.is_judged and outcome.attempt.mix.back_to_back and not was_reached
+        outcome.is_judged and outcome.attempt.mix.takes_turns and not was_reached
     )
+
+
+def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
+    """Enter each two faults in their order. Any proven way counts for both, but a named pair needs its own."""
+    proven = {
+        it for outcome in outcomes if outcome.is_judged for it in filter(None, map(Pair.parse, outcome.pairs))
+    }
+    begun = (it for outcome in outcomes for it in (*outcome.pairs, *outcome.unproven_pairs))
+    reasons = {
+        it[:2]: "no proof in a run that passed or failed" for it in filter(None, map(Pair.parse, begun))
+    }
+    for pair in (it for ways in space.pairs.values() for it in ways):
+        account.leave_out(PAIRS, f"{pair.first} then {pair.second}", reasons.get(pair[:2], NOT_DRAWN))
+    for word, why in space.unwanted_pairs.items():
+        account.leave_out(PAIRS, word, why)
+    for pair in sorted(proven):
+        account.tried(PAIRS, f"{pair.first} then {pair.second}")
+    for pair in space.asked_pairs:
+        if not any(pair in (it, it._replace(on="")) for it in proven):
+            reason = f"{pair} was asked for, but {reasons.get(pair[:2], NOT_DRAWN)}"
+            account.leave_out(PAIRS, f"{pair.first} then {pair.second}", reason, Effect.UNKNOWN)
 
 
 def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:

@@ -1,6 +1,7 @@
 """Chooses the runs that repeat and shrink a finding. Real runs are slow, so the likeliest cause is tried first.
 
 Shrinking learns only from a failure that comes back, so it gets runs in proportion to how often that happens.
+A failure that needs a fault at the right moment seldom comes back at once, so each run repeats its faults many times.
 """
 
 from __future__ import annotations
@@ -8,6 +9,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 from msgspec import structs
 
@@ -19,7 +22,7 @@ from crosswind.nemesis.bursts import pairs
 from crosswind.nemesis.disk.crash_points.choice import ERROR, KILL, POWER, STALL
 from crosswind.nemesis.disk.crash_points.tally import RECOVERY, SHUTDOWN, START
 from crosswind.nemesis.nemesis import Step
-from crosswind.nemesis.schedule import from_json, in_order, to_json
+from crosswind.nemesis.schedule import Schedule, from_json, in_order, repeated, stride, to_json, write
 from crosswind.reports.hunt.groups import Case
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
 from crosswind.reports.hunt.names import harms
@@ -29,6 +32,10 @@ REPEATS, SHRINKS = 3, 16
 SHORTEST_RUN_S = 3.0
 # The time between two faults that take turns, when those between them are gone.
 LONGEST_GAP_S = 2.0
+# The faults of a repeat fill so many seconds, but at most this share of the hunt. A smaller run gets half of that.
+REPEAT_S, REPEAT_SHARE = 40.0, 0.2
+# The schedule in a failing run's directory that its printed line uses, and how long that is.
+AGAIN, AGAIN_S = "again.json", 60.0
 STOP = "stop"
 # {a phase: what a crash point does to the node before it, to bring it there}
 _BEFORE = {START: STOP, SHUTDOWN: STOP, RECOVERY: KILL}
@@ -36,8 +43,13 @@ _BEFORE = {START: STOP, SHUTDOWN: STOP, RECOVERY: KILL}
 Smaller = tuple[Mix, Sequence[Fault]]
 
 
-def follow_up(options: Options, case: Case, number: int, others: Sequence[Case] = ()) -> Attempt | None:
-    """Return a case's next run: a repeat or a smaller one. None: it is done. others: the hunt's other cases"""
+def follow_up(
+    options: Options, case: Case, number: int, others: Sequence[Case] = (), most_s: float = REPEAT_S
+) -> Attempt | None:
+    """Return a case's next run: a repeat or a smaller one. None: it is done.
+
+    others: the hunt's other cases. most_s: the faults are repeated only within this time
+    """
     mix, failure = case.smallest.attempt.mix, case.failure
     plan = plan_of(options, mix)
     faults = faults_of(plan, failure)
@@ -47,12 +59,13 @@ def follow_up(options: Options, case: Case, number: int, others: Sequence[Case] 
             mix = structs.replace(
                 mix, time_limit_s=min(mix.time_limit_s, round(faults[-1][1].at_s + CALM_S, 1))
             )
-        kept = _packed(kept) if purpose == "shrink" and mix.back_to_back else kept
+        kept = _packed(kept) if purpose == "shrink" and mix.takes_turns else kept
         steps = in_order([step for fault in kept for step in fault])
         steps = sooner(steps) if purpose == "shrink" else steps
-        return Attempt(
-            number, mix_for(options, mix, steps), purpose, case.first.attempt.number, to_json(steps)
-        )
+        wanted_s = min(REPEAT_S, REPEAT_SHARE * options.time_s) / (2 if purpose == "shrink" else 1)
+        times = _times(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
+        mix = mix_for(options, mix, repeated(steps, times, _gap_s(plan)))
+        return Attempt(number, mix, purpose, case.first.attempt.number, to_json(steps), times=times)
 
     done = [it for it in case.follow_ups if it.ending != "cut"]
     shrinks = [it for it in done if it.attempt.purpose == "shrink"]
@@ -71,6 +84,40 @@ def follow_up(options: Options, case: Case, number: int, others: Sequence[Case] 
     return attempt("repeat", mix, faults) if len(done) - len(shrinks) < REPEATS else None
 
 
+def steps_of(plan: Plan, attempt: Attempt) -> Schedule | None:
+    """Return the faults of an attempt with all their repetitions; None if they are drawn."""
+    if attempt.schedule is None:
+        return None
+    return repeated(from_json(attempt.schedule, known=plan.faults()), attempt.times, _gap_s(plan))
+
+
+def folded(failure: Failure, attempt: Attempt) -> Failure:
+    """Return a failure with the faults of its run once, however often the run has repeated them."""
+    if attempt.times == 1 or not attempt.schedule:
+        return failure
+    size = stride(step["number"] for step in attempt.schedule)
+    once = [step for step in failure.schedule if step["number"] < size]
+    return structs.replace(failure, schedule=once, blamed=failure.blamed and failure.blamed % size)
+
+
+def write_again(plan: Plan, schedule: list[dict[str, Any]], path: Path) -> None:
+    """Write the schedule that applies a failure's faults again and again."""
+    steps = from_json(schedule, known=plan.faults())
+    write(repeated(steps, max(2, _times(plan, steps, AGAIN_S)), _gap_s(plan)), path)
+
+
+def _times(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
+    """Return how often a schedule fits into a run of this length; at least once."""
+    if not steps:
+        return 1
+    return 1 + max(0, int((within_s - steps[-1].at_s) / (steps[-1].at_s - steps[0].at_s + _gap_s(plan))))
+
+
+def _gap_s(plan: Plan) -> float:
+    """Return the time between two repetitions. Faults that take turns also wait until the system serves."""
+    return LONGEST_GAP_S * (0.5 if plan.back_to_back else plan.subject.pace)
+
+
 def faults_of(plan: Plan, failure: Failure) -> list[Fault]:
     return pairs(from_json(failure.schedule, known=plan.faults()))
 
@@ -85,7 +132,8 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
         mix,
         nemeses=nemeses,
         time_limit_s=length_s,
-        back_to_back=mix.back_to_back and bool(steps),
+        back_to_back=mix.takes_turns and bool(steps),
+        turns=(),
         stretch=1.0,
     )
     return structs.replace(fitted(shorter), time_limit_s=plan_of(options, fitted(shorter)).length_s)
@@ -94,8 +142,11 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
 def _packed(faults: Sequence[Fault]) -> list[Fault]:
     """Move faults that take turns closer together. Each still waits until the system serves."""
     packed: list[Fault] = []
+    early_s = 0.0
     for inject, heal in faults:
-        early_s = max(0.0, inject.at_s - packed[-1][1].at_s - LONGEST_GAP_S) if packed else 0.0
+        is_second = packed and inject.follows and inject.follows.step == packed[-1][0].number
+        if packed and not is_second:  # the halves of a pair move together
+            early_s = max(0.0, inject.at_s - max(it.at_s for _, it in packed) - LONGEST_GAP_S)
         inject_s, heal_s = (round(step.at_s - early_s, 3) for step in (inject, heal))
         packed.append((replace(inject, at_s=inject_s), replace(heal, at_s=heal_s)))
     return packed
@@ -123,7 +174,12 @@ def _smaller(
     narrow = structs.replace(mix, workload=failure.workload) if failure.workload in mix.workloads else mix
     if case.is_at_point:
         yield narrow, [_off_point(plan, fault, early=False) for fault in only(kinds[:1])]
+    # In a run of pairs, the last one is the likeliest cause. Once it is alone, its halves are tried below.
+    halves = [{it.follows.step, it.number} for it, _ in reversed(faults) if it.follows]
+    alone = [(narrow, [it for it in faults if it[0].number in numbers]) for numbers in halves]
+    yield from alone[:1]
     yield narrow, only(kinds[:1])
+    yield from alone[1:2]
     yield narrow, []
     if case.is_at_point:
         yield from ((mix, [_off_point(plan, it, early=early) for it in faults]) for early in (False, True))
@@ -135,6 +191,7 @@ def _smaller(
         yield mix.without(shape), faults
     yield mix, []
     yield mix, likeliest
+    yield from alone[2:]
     pieces = 2
     while pieces < 2 * len(faults):
         yield from ((mix, fewer_faults) for fewer_faults in without_a_piece(faults, pieces))

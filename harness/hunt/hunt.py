@@ -20,7 +20,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.capacity import Capacity
 from crosswind.harness.hunt.choice import Chooser
 from crosswind.harness.hunt.coverage import account_of
-from crosswind.harness.hunt.follow_up import follow_up
+from crosswind.harness.hunt.follow_up import AGAIN, follow_up
 from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Answer, Job
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
@@ -117,9 +117,9 @@ class Hunt:
         self._number = attempt.number
         self.running[attempt.number] = attempt
         within_s = min(self._left_s, self._timeout_s(attempt))
-        kept = os.path.relpath(self._journal.directory / _name(attempt))
+        kept = os.path.relpath(self._journal.directory / _name(attempt) / AGAIN)
         plan, tried = (
-            plan_of(options, attempt.mix),
+            plan_of(options, attempt.mix, fail_fast=True),
             merged(self._points[attempt.mix.nodes], self._avoided),
         )
         command, start_s = pasteable(plan.command_with(kept)), self._start_s(attempt)
@@ -211,10 +211,13 @@ class Hunt:
     @property
     def _overhead_s(self) -> float:
         """Return how much longer than planned a run takes at most, in four cases of five. One that is cut is lost."""
-        overheads_s = sorted(
-            it.took_s - _planned_s(it.attempt.mix) for it in self.outcomes if it.ending == "yes"
-        )
-        return max(0.0, overheads_s[len(overheads_s) * 4 // 5]) if overheads_s else 0.0
+        overheads_s = self._overheads_s
+        return overheads_s[len(overheads_s) * 4 // 5]
+
+    @property
+    def _overheads_s(self) -> list[float]:
+        passed = (it for it in self.outcomes if it.ending == "yes")
+        return sorted(max(0.0, it.took_s - _planned_s(it.attempt.mix)) for it in passed) or [0.0]
 
     def _timeout_s(self, attempt: Attempt) -> float:
         """Return the time after which a run hangs, since its own deadlines would have ended it."""
@@ -240,7 +243,10 @@ class Hunt:
             if len(false_starts) >= FALSE_STARTS:
                 return None
         number = self._number + 1
-        mix = None if self._has_found else self._chooser.choose(number, self._left_s - self._overhead_s)
+        mix = None
+        # The last run may count on the least overhead: if it is cut short, only time is lost that no other run fits.
+        for overhead_s in () if self._has_found else (self._overhead_s, self._overheads_s[0]):
+            mix = mix or self._chooser.choose(number, self._left_s - overhead_s)
         if mix is None:
             return None
         self._chooser.count(mix)
@@ -293,9 +299,12 @@ class Hunt:
         used_s, total_s = sum(cost for it, cost in costs if it.of), sum(cost for _, cost in costs)
         busy = {it.of for it in self.running.values()}
         cases = [it.cases[0] for it in self.findings if it.cases[0].first.attempt.number not in busy]
+        most_s = self._left_s - overhead_s
+        if self.options.all:  # repetitions must not use up the share of one run
+            most_s = min(most_s, FOLLOW_UP_SHARE * total_s - used_s - overhead_s)
         for case in sorted(cases, key=_priority):
             others = [other for it in self.findings for other in it.cases if other is not case]
-            if attempt := follow_up(self.options, case, self._number + 1, others):
+            if attempt := follow_up(self.options, case, self._number + 1, others, most_s):
                 cost_s = _planned_s(attempt.mix) + overhead_s
                 if cost_s <= self._left_s:
                     share = FOLLOW_UP_SHARE if _is_urgent(case) else FOLLOW_UP_SHARE / 2

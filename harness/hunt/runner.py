@@ -15,17 +15,20 @@ from pathlib import Path
 import msgspec
 
 from crosswind._bugs import InternalError
+from crosswind.checkers.runs.pairs import made_pairs
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
+from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Answer, Job
 from crosswind.harness.hunt.space import CALM, plan_of
 from crosswind.harness.hunt.stalls import may_be_stall, stall_s
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
-from crosswind.nemesis.schedule import from_json
+from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
 from crosswind.reports.hunt.failures import failure_in
+from crosswind.reports.hunt.groups import failure_of
 from crosswind.reports.hunt.journal import Outcome
 from crosswind.reports.hunt.names import is_excluded
 from crosswind.reports.page.html import render
@@ -58,8 +61,7 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
             fail_fast=True,
             tried=tuple(job.tried),
         )
-        steps = None if attempt.schedule is None else from_json(attempt.schedule, known=plan.faults())
-        again(plan, runs, steps, None)
+        again(plan, runs, steps_of(plan, attempt), None)
     except UnsavedViolationError as unsaved:
         run = unsaved.run
     except InternalError:
@@ -79,8 +81,11 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     if run is None or outcome.ending != "no":
         tell(outcome)
         return Answer(outcome)
-    outcome.command = run.meta["command"] = job.command if run.meta["schedule"] else run.meta["command"]
+    pattern = failure_of(outcome).schedule
+    outcome.command = run.meta["command"] = job.command if pattern else run.meta["command"]
     tell(outcome)
+    if pattern:
+        write_again(plan, pattern, run.path / AGAIN)
     RunDirectory(run.path).write_run(run.meta)
     RunDirectory(run.path).write_results(run.verdicts or ())
     RunDirectory(run.path).write_report(render(run))
@@ -111,10 +116,17 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)
         outcome.faults, outcome.effective = len(proven), tuple(it for it, word in named if word in proven)
         outcome.deletes = {name: it.get("why_not", "") for name, it in facts.get("deletes", {}).items()}
+        ours = {word: it for it, word in named}
+        made = {(it["name"], not lacking) for it, lacking in made_pairs(run.history)}
+        pairs = [
+            (str(pair.renamed(ours)), holds) for name, holds in sorted(made) if (pair := Pair.parse(name))
+        ]
+        outcome.pairs = tuple(name for name, holds in pairs if holds)
+        outcome.unproven_pairs = tuple(name for name, _ in pairs if name not in outcome.pairs)
         outcome.points = facts.get("crash_points", [])
         progress = (it.evidence for it in run.verdicts or () if it.checker == "progress")
         outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
-    if failures := [failure_in(run, measured, finding) for finding in findings]:
+    if failures := [folded(failure_in(run, measured, finding), attempt) for finding in findings]:
         known = job.options.exclude
         new = [it for it in failures if not is_excluded(it.name, it.workload or attempt.mix.workload, known)]
         certain = [it for it in new if not may_be_stall(run.history, it)]

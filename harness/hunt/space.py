@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Sequence
-from itertools import combinations
+from functools import cached_property
+from itertools import combinations, product
 from typing import Any
 
 from msgspec.structs import asdict, replace
@@ -22,6 +23,7 @@ from crosswind.nemesis import NEMESES, does_of, having
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.partition import Partition
+from crosswind.nemesis.pairs import AFTER, DURING, Pair, kinds_in, ways
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import LARGE_VALUES, LONG_FAULTS, SHAPE_FIELDS, Mix, Options, Outcome
@@ -36,13 +38,16 @@ OF_THE_ORCHESTRATOR = tuple(
 )
 CALM = (NO_FAULT,)
 DISKS = "faults of disks"
+# In --without and not_promised, this stands for all pairs of faults.
+ALL_PAIRS = "pairs"
+_WITHOUT, _UNPROMISED = "left out by --without", "the system's class has it in not_promised"
 
 
 def plan_of(options: Options, mix: Mix, **more: Any) -> Plan:
     """Return the plan of one run. Raises PlanError."""
     if options.consistency and not TRANSACTIONAL.isdisjoint(mix.workloads):
         more["consistency"] = ",".join(options.consistency)
-    more |= asdict(mix) | {"may_skip": mix.back_to_back}
+    more |= asdict(mix) | {"may_skip": mix.takes_turns}
     return Plan(
         system=options.system, checks=options.checks, network=options.network, ssh=options.ssh, **more
     )
@@ -62,7 +67,8 @@ class Space:
     """Everything that a hunt may try. Raises PlanError if the options ask for what cannot run.
 
     workloads, faults, nodes: the choices, as a plan names them
-    alone:    {(fault, nodes): a plan with only this fault}, for the pairs that are possible
+    alone:    {(fault, nodes): a plan with only this fault}, for those that fit together. needs: of each such plan
+    asked_pairs: the pairs of faults that --nemesis names. unwanted_pairs: {a pair, or ALL_PAIRS: why}
     left_out: {what the system supports, but is not tried: why}
     groups:   the values of --ssh for clusters that can run at the same time; [] without it
     known_workloads, known_faults, known_nodes: all that there is, whether it can be tried or not
@@ -82,19 +88,27 @@ class Space:
         self._unfit: dict[str, str] = {}  # {a fault, aimed at a role that it cannot hit: why}
         own_workloads, own_faults = self._own(WORKLOAD), self._own(FAULT)
         self._check_words([*own_workloads, *own_faults])
+        self._named = kinds_in(options.nemeses)
         usual_nodes = [len(system.layout(count).roles) for count in (NODES, 1)]
         self.nodes = self._nodes(options.nodes or usual_nodes)
+        self.asked_pairs = [*filter(None, map(Pair.parse, options.nemeses))]
+        self.unwanted_pairs = {
+            word: why
+            for words, why in ((system.options.not_promised, _UNPROMISED), (options.without, _WITHOUT))
+            for word in words
+            if word == ALL_PAIRS or Pair.parse(word)
+        }
         added = [word for word in options.include if _is_workload(word)]
         self.workloads = self._workloads([*(options.workloads or system.workloads + own_workloads), *added])
         self.groups = machines.groups(options.ssh, max(self.nodes)) if options.ssh else []
         self._check_groups(self._plan_of(NO_FAULT, max(self.nodes)))
         self._supported = self._supported_on(self._plan_of(NO_FAULT).network)
-        faults = [*options.nemeses] or [
-            name for name in self._supported if not does_of(name).mixes
-        ] + own_faults
+        faults = [*self._named] or [name for name in self._supported if not does_of(name).mixes] + own_faults
         faults += [word for word in options.include if word not in added]
         for fault in self._wanted([NO_FAULT, *faults]):
             self._add_fault(fault)
+        self.needs = {key: plan.needs for key, plan in self.alone.items()}
+        self._with_disks = {key for key, plan in self.alone.items() if plan.needs_disks}
         self.faults = [*dict.fromkeys(fault for fault, _ in self.alone)]
         self.known_workloads = [*dict.fromkeys([*self.workloads, *own_workloads, *added, *WORKLOADS])]
         aimed = {Aimed.parse(word).name for word in (*self.faults, *self._unfit) if not is_own(word)}
@@ -103,6 +117,28 @@ class Space:
             it for it in dict.fromkeys([*self.faults, *self._unfit, *others]) if it != NO_FAULT
         ]
         self.known_nodes = [*dict.fromkeys([*self.nodes, *usual_nodes])]
+        for pair in self.asked_pairs:  # the plan says why it is refused
+            self._plan_of(str(pair), max(self.nodes))
+
+    @cached_property
+    def pairs(self) -> dict[int, list[Pair]]:
+        """Return {nodes: each pair of faults that may be tried, once for each of its ways}."""
+        return {nodes: self._pairs_on(nodes) for nodes in self.nodes}
+
+    def _pairs_on(self, nodes: int) -> list[Pair]:
+        plans = {
+            fault: plan for (fault, count), plan in self.alone.items() if count == nodes and fault != NO_FAULT
+        }
+        names = {fault: plan.fault_words[0] for fault, plan in plans.items()}
+        faults = {name: it for plan in plans.values() for name, it in plan.faults().items()}
+        halves_only = {*self._named} - {*self.options.nemeses}
+        kinds = [] if ALL_PAIRS in self.unwanted_pairs else [it for it in plans if it not in halves_only]
+        wanted = [it for it in self.asked_pairs if it.first in plans and it.second in plans]
+        wanted += [Pair(*each) for each in product(kinds, kinds, (DURING, AFTER))]
+        roles = self.system.layout(nodes).roles
+        found = (it._replace(on=way.on) for it in wanted for way in ways(it.renamed(names), faults, roles))
+        unwanted = {*map(Pair.parse, self.unwanted_pairs)}
+        return [it for it in dict.fromkeys(found) if unwanted.isdisjoint((it, it._replace(on="")))]
 
     def why_not(self, word: str) -> str:
         """Return why a workload, a fault, a shape or "nodes=N" is not drawn; "" if it is."""
@@ -209,8 +245,8 @@ class Space:
 
     def _parts(self, mix: Mix) -> frozenset[str]:
         """Return the choices that matter before the first fault."""
-        plans = filter(None, (self.alone.get((fault, mix.nodes)) for fault in mix.nemeses))
-        return frozenset([*mix.workloads, f"nodes={mix.nodes}", *(DISKS for it in plans if it.needs_disks)])
+        disks = (DISKS for fault in mix.nemeses if (fault, mix.nodes) in self._with_disks)
+        return frozenset([*mix.workloads, f"nodes={mix.nodes}", *disks])
 
     def _own(self, kind: Kind) -> list[str]:
         """Return the words of the workloads or faults that the system's file defines."""
@@ -233,7 +269,10 @@ class Space:
         ):
             for word in words:
                 is_count = where != "--include" and re.fullmatch(r"nodes=\d+", word)
-                if word not in (*names, *own) and not is_count:
+                is_pair = where != "--include" and (
+                    word == ALL_PAIRS or {*kinds_in([word])} <= {*names, *own}
+                )
+                if word not in (*names, *own) and not is_count and not is_pair:
                     raise PlanError(
                         f"{where}: {word!r} is no workload or fault; there are: {', '.join(names)}"
                     )
@@ -242,7 +281,7 @@ class Space:
         """Return whether a flag names this workload, fault or "nodes=N"."""
         options = self.options
         counts = (f"nodes={count}" for count in options.nodes)
-        return word in (NO_FAULT, *options.workloads, *options.nemeses, *options.include, *counts)
+        return word in (NO_FAULT, *options.workloads, *self._named, *options.include, *counts)
 
     def _wanted(self, words: Sequence[str]) -> list[str]:
         """Return the words that are not left out. With a fault, the faults that contain it are left out."""
@@ -251,9 +290,9 @@ class Space:
             if self.is_asked(word):
                 continue
             if _names(word) & {*self.options.without}:
-                self.left_out[word] = "left out by --without"
+                self.left_out[word] = _WITHOUT
             elif _names(word) & (unpromised - {*self.options.include}):
-                self.left_out[word] = "the system's class has it in not_promised"
+                self.left_out[word] = _UNPROMISED
             elif does_of(word).opt_in:
                 self.left_out[word] = "few systems promise to survive it; add it with --include"
         return [word for word in dict.fromkeys(words) if word not in self.left_out]

@@ -58,7 +58,7 @@ def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
     """Return the run that repeats a doubted one."""
     was = doubted.attempt
     if doubted.suspect is None or not doubted.suspect.schedule:
-        return Attempt(number, was.mix, schedule=was.schedule, rechecks=was.number)
+        return Attempt(number, was.mix, schedule=was.schedule, rechecks=was.number, times=was.times)
     faults = faults_of(plan_of(options, was.mix), doubted.suspect)
     steps = in_order([step for fault in faults for step in fault])
     return Attempt(number, mix_for(options, was.mix, steps), schedule=to_json(steps), rechecks=was.number)

@@ -1,4 +1,7 @@
-"""Injects one fault at a time, each as soon as the system serves again, and heals it once it has had its effect."""
+"""Injects one fault at a time, each as soon as the system serves again, and heals it once it has had its effect.
+
+A pair (nemesis/pairs.py) takes one turn: its second half begins once the first has had its effect, or was healed.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +10,11 @@ import contextlib
 import itertools
 import math
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
+from random import Random
+from typing import Any
 
 from crosswind._polling import until
 from crosswind.checkers.run_facts import RunFacts
@@ -19,10 +25,25 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Cluster
 from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import CALM_AT_END_S, FAILOVER_S, pairs
+from crosswind.nemesis.does import declared
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Step
+from crosswind.nemesis.nemesis import CLIENT, SERIES, Adaptive, Evidence, Follows, Step
+from crosswind.nemesis.pairs import (
+    DURING,
+    OTHERS,
+    SAME,
+    Pair,
+    is_aimed,
+    is_fragile,
+    kinds_in,
+    narrowed,
+    takes_away,
+    wants_leader,
+    ways,
+)
 from crosswind.nemesis.schedule import Schedule
 from crosswind.nemesis.states import POLL_S
+from crosswind.nemesis.targets import aimed_at
 from crosswind.nemesis.turns import Turn, Turns
 
 # A fault goes on for so long after it has had its effect, so that clients can see what it has broken.
@@ -44,7 +65,7 @@ _SLOW = frozenset({"elections", "members", "points", "disk-files"})
 
 
 class BackToBack(Injector):
-    """One run's faults, without overlap.
+    """One run's faults, which overlap only within a pair.
 
     turns: the faults, until the time is up. Or a schedule, all of whose faults are injected: in its order, none
         earlier and none shorter than it says
@@ -73,7 +94,12 @@ class BackToBack(Injector):
         if self._turns is not None:
             self._adaptive = {name: it for name, it in known.items() if isinstance(it, Adaptive)}
             self._numbers = itertools.count()
-        self._words = self._turns.words if self._turns else [*dict.fromkeys(it.word for it in self._schedule)]
+        asked = self._turns.words if self._turns else [*map(_word_of, _turns_in(self._schedule))]
+        self._words, self._asked_pairs = kinds_in(asked), [*dict.fromkeys(filter(Pair.parse, asked))]
+        self._pairs: list[dict[str, Any]] = []  # those whose second half began (checkers/runs/pairs.py)
+        self._away: set[str] = set()  # the nodes that the active faults have ended, paused or cut off
+        # While an inject or a heal is under way: when it began, and which of the two it is.
+        self._acting: tuple[float, str] | None = None
         self._has_limit, self._may_skip = plan.has_time_limit, plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
@@ -104,7 +130,7 @@ class BackToBack(Injector):
             "served_between": self._served_between,
             "ended": self._ended,
             "may_skip": self._may_skip,
-        }
+        } | ({"asked_pairs": self._asked_pairs, "pairs": self._pairs} if self._asked_pairs else {})
         return super().facts | {"back_to_back": said}
 
     async def run(self) -> None:
@@ -118,14 +144,13 @@ class BackToBack(Injector):
         await asyncio.sleep(CALM_AT_END_S)
 
     async def _replay(self) -> str:
-        for inject, heal in pairs(self._schedule):
+        for halves in _turns_in(self._schedule):
             if self.stuck:
-                self.left_out.append(inject.number)
+                self.left_out += [half.inject.number for half in halves]
                 continue
             await self._is_served(SERVES_WITHIN_S)
-            await self._sleep_until(self._began + inject.at_s)
-            least_s = 0.0 if inject.target == SERIES else heal.at_s - inject.at_s
-            await self._take(Turn(inject, least_s), math.inf)
+            await self._sleep_until(self._began + halves[0].inject.at_s)
+            await self._take(halves, math.inf)
         return "time"
 
     async def _take_turns(self, turns: Turns) -> str:
@@ -148,20 +173,40 @@ class BackToBack(Injector):
                 if self._reached and now_s() + self._expected_s(word) + CALM_AT_END_S > until_s:
                     skipped = True
                     continue
-                # What a user's own fault does, and so when it has had its effect, is not known.
-                is_own = self._aimed[word].name not in NEMESES
-                turn = turns.next(word, long=is_own or is_again or (not is_first and turns.is_long()))
-                left_s = until_s - now_s() - CALM_AT_END_S - SLACK_S
-                numbered = replace(turn.inject, number=next(self._numbers))
-                await self._take(Turn(numbered, min(turn.least_s, left_s)), APPROACH_S)
-                if is_first and not is_again and not self._proven[word]:
+                halves = self._draw(turns, word, long=is_again or (not is_first and turns.is_long()))
+                await self._sleep_until(self._began + halves[0].earliest_s)
+                left_s, since_s = until_s - now_s() - CALM_AT_END_S - SLACK_S, now_s()
+                proven = self._proven.total()
+                await self._take([Turn(it.inject, min(it.least_s, left_s)) for it in halves], APPROACH_S)
+                self._took_s[word] = now_s() - since_s - min(max(it.least_s for it in halves), left_s)
+                if is_first and not is_again and self._proven.total() - proven < len(halves):
                     waiting.append((word, True))
             if skipped:
                 break
         return "time"
 
+    def _draw(self, turns: Turns, word: str, *, long: bool) -> list[Turn]:
+        """Return the next fault of a kind, or the two halves of a pair. A pair takes its ways in turn."""
+        if (pair := Pair.parse(word)) is None:
+            halves = [turns.next(word, long=long or self._is_own(word))]
+        else:
+            places = ways(pair, self._known, self._cluster.roles)
+            way = places[sum(it["name"] in map(str, places) for it in self._pairs) % len(places)]
+            faults = [self._nemesis(self._aimed[kind].name) for kind in pair[:2]]
+            halves = turns.next_pair(way, faults, long=[long or self._is_own(kind) for kind in pair[:2]])
+        steps = [replace(half.inject, number=next(self._numbers)) for half in halves]
+        if pair is not None:
+            steps[1] = replace(steps[1], follows=Follows(steps[0].number, way.when, way.on))
+        return [replace(half, inject=step) for half, step in zip(halves, steps, strict=True)]
+
+    def _is_own(self, word: str) -> bool:
+        """Return whether a fault is user-defined. When such a fault has had its effect is not known."""
+        return self._aimed[word].name not in NEMESES
+
     def _expected_s(self, word: str) -> float:
         """Estimate how long a turn takes."""
+        if pair := Pair.parse(word):
+            return self._took_s.get(word, self._expected_s(pair.first) + self._expected_s(pair.second))
         needs = self._nemesis(self._aimed[word].name).needs
         failovers = 2 if needs & _SLOW else bool(needs & _OUTAGES)
         return self._took_s.get(word, failovers * (self._failover_s + SLACK_S) + LINGER_S)
@@ -179,45 +224,149 @@ class BackToBack(Injector):
 
     async def _is_led(self, without: Collection[str]) -> None:
         """Wait until one of the other nodes leads, if the system has leaders."""
-        while "elections" in self._cluster.capabilities:
-            said = await self._cluster.statuses()
-            if any(it["role"] == "leader" and node not in without for node, it in said.items()):
-                return
+        while "elections" in self._cluster.capabilities and not {*await self._leaders()} - {*without}:
             await asyncio.sleep(LEADER_POLL_S)
 
-    async def _take(self, turn: Turn, approach_s: float) -> None:
-        """Inject one fault, hold it, heal it, and note how it happened."""
-        step, since_s, most_s = turn.inject, now_s(), math.inf
-        self._reached.add(step.word)
-        await self._wait_for_state(step, self._began)
-        if adaptive := self._adaptive.get(step.nemesis):
-            if step.target == SERIES:
-                series = self._series.setdefault(step.word, adaptive.series(self._cluster, step))
-                step = replace(next(series), number=step.number, when="")
-            if not await adaptive.approach(self._cluster, step, self._serves, approach_s):
-                return
-        self._is_calm = False
+    async def _leaders(self) -> list[str]:
+        said = await self._cluster.statuses() if "elections" in self._cluster.capabilities else {}
+        return [node for node, it in said.items() if it["role"] == "leader"]
+
+    async def _take(self, halves: Sequence[Turn], approach_s: float) -> None:
+        """Carry out one fault, or a pair."""
+        self._reached.update(half.inject.word for half in halves)
         self._served_between.append(self._recorder.counts["ok"] - self._served_before)
+        if follows := halves[-1].inject.follows:
+            await self._take_pair(halves[0], halves[1], follows, approach_s)
+        else:
+            async with self._active(halves[0], approach_s) as begun:
+                if begun is None:
+                    self._served_between.pop()
+                    return
+        self._served_before = self._recorder.counts["ok"]
+
+    async def _take_pair(self, one: Turn, two: Turn, follows: Follows, approach_s: float) -> None:
+        """Inject the second half within the first, or right after its heal."""
+        among = aimed_at(self._cluster, one.inject.aim)
+        shared = [it for it in aimed_at(self._cluster, two.inject.aim) if it in among]
+        node, leads = await self._choose(one.inject, shared if follows.on == SAME and shared else among)
+        async with asyncio.TaskGroup() as group:
+            async with self._active(one, approach_s, node, leads=leads) as begun:
+                if begun is None or not begun.nodes or one.inject.number in self._failed:
+                    return
+                hit = sorted(begun.nodes, key=lambda it: it != node)
+                follow = partial(self._follow, one.inject, hit, two, follows, approach_s)
+                if follows.when == DURING:
+                    await self._is_done_or_hindered(group.create_task(follow()))
+            if follows.when != DURING:
+                await follow()
+
+    async def _choose(self, step: Step, among: Sequence[str]) -> tuple[str, bool]:
+        """Return the node for a half of a pair, and whether it leads."""
+        leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
+        fitting = [it for it in among if (it in leaders) == wants_leader(step)] or among
+        node = Random(repr(sorted(step.options.items()))).choice(fitting)
+        return node, node in leaders
+
+    async def _follow(
+        self, first: Step, hit: Sequence[str], turn: Turn, follows: Follows, approach_s: float
+    ) -> None:
+        """Carry out a second half. hit: the nodes of the first, and before them the one that it was aimed at"""
+        step = turn.inject
+        among: Sequence[str] = aimed_at(self._cluster, step.aim)
+        if follows.on == OTHERS:
+            among = [it for it in among if it not in hit] or [it for it in among if it != hit[0]]
+        elif follows.on == SAME:
+            among = [it for it in hit if it in among][:1]
+        if self.stuck or not among:
+            return
+        fault = self._nemesis(step.nemesis)
+        node, leads = await self._choose(step, among) if follows.on else ("", False)
+        name = str(Pair(first.word, step.word, follows.when, follows.on))
+        made = {"first": first.number, "second": step.number, "when": follows.when, "on": follows.on}
+        self._pairs.append({"name": name, "node": node, **made})
+        # A fault of all nodes hits that one too, and some losses show only if no node is spared.
+        stays_wide = (follows.on, step.target) == (SAME, "all") and step.nemesis not in self._adaptive
+        if stays_wide and not is_fragile(self._nemesis(first.nemesis), fault):
+            node = ""
+        async with self._active(turn, approach_s, node, leads=leads):
+            pass
+        if follows.when == DURING and takes_away(
+            declared(fault)
+        ):  # its node is to work under the first half too
+            await asyncio.gather(self._serves(self._failover_s + SLACK_S), asyncio.sleep(SLACK_S))
+
+    async def _is_done_or_hindered(self, second: asyncio.Task[None]) -> None:
+        """Wait for a second half, unless it waits for the end of the first.
+
+        A node that starts while it is cut off may never get ready, and must not be blamed for that.
+        """
+        heal_s = self._failover_s + SLACK_S if self._away else 2 * self._patience_s
+        limits_s = {"inject": self._patience_s, "heal": heal_s}
+
+        def is_hindered() -> bool:
+            return self._acting is not None and now_s() - self._acting[0] > limits_s[self._acting[1]]
+
+        await until(lambda: second.done() or is_hindered(), math.inf, POLL_S)
+
+    @contextlib.asynccontextmanager
+    async def _active(
+        self, turn: Turn, approach_s: float, node: str = "", *, leads: bool = False
+    ) -> AsyncIterator[Evidence | None]:
+        """Inject one fault and hold it, heal it after the block, and note how it happened.
+
+        The block gets the evidence so far, or None if the fault's moment never came.
+        node: the one that a pair aims it at. leads: whether that node leads
+        """
+        step, since_s, most_s = turn.inject, now_s(), math.inf
+        await self._wait_for_state(step, self._began)
+        adaptive, fault = self._adaptive.get(step.nemesis), self._nemesis(step.nemesis)
+        if adaptive and step.target == SERIES:
+            series = self._series.setdefault(step.word, adaptive.series(self._cluster, step))
+            step = replace(next(series), number=step.number, when="", follows=step.follows)
+        if node and is_aimed(fault):
+            step, self._aims[step.number] = narrowed(step, fault, leads=leads), node
+        if adaptive and not await adaptive.approach(
+            self._cluster, self._aimed_step(step), self._serves, approach_s
+        ):
+            yield None
+            return
+        self._is_calm = False
         step = replace(step, at_s=round(since_s - self._began, 3))
         self._note(step, LINGER_S)
-        begun = await self.act(step)
+        force = in_force(self._cluster)
+        cuts, silenced = len(force.cut), {*force.silenced.items()}
+        with self._timed("inject"):
+            begun = await self.act(step)
+            if not adaptive:
+                await self._operate()
         self._no_target[step.word] = 0 if begun.nodes else self._no_target[step.word] + 1
         if adaptive:
             step, most_s = adaptive.resolved(self._cluster, step, begun)
             self._open[step.number] = step
-        else:
-            await self._operate()
         held_s = now_s()
         try:
-            if not self.stuck and step.number not in self._failed:
-                await self._hold(step, begun, most_s)
-                await asyncio.sleep(max(0.0, held_s + min(turn.least_s, most_s) - now_s()))
+            if is_sound := not self.stuck and step.number not in self._failed:
+                parts_nodes = any(CLIENT not in link for link in force.cut[cuts:])
+                silences = dict(force.silenced.items() - silenced)
+                await self._hold(step, silences, begun.nodes if parts_nodes else (), most_s)
+            yield begun
+            await asyncio.sleep(max(0.0, held_s + min(turn.least_s, most_s) - now_s()) if is_sound else 0.0)
         finally:
             heal = self._note(step, now_s() - held_s)
-        self._proven[step.word] += (await self.act(heal)).took_effect
-        await self._operate()
-        self._served_before = self._recorder.counts["ok"]
-        self._took_s[step.word] = now_s() - since_s - min(turn.least_s, heal.at_s - step.at_s)
+        with self._timed("heal"):
+            has_effect = (await self.act(heal)).took_effect
+            await self._operate()
+        self._proven[step.word] += has_effect
+        if not self._open:
+            self._away.clear()
+
+    @contextlib.contextmanager
+    def _timed(self, action: str) -> Iterator[None]:
+        self._acting = now_s(), action
+        try:
+            yield
+        finally:
+            self._acting = None
 
     def _note(self, inject: Step, lasts_s: float) -> Step:
         """Enter a fault in the schedule, and return its heal."""
@@ -225,29 +374,50 @@ class BackToBack(Injector):
         self._happened[inject.number] = [inject, heal]
         return heal
 
-    async def _hold(self, step: Step, begun: Evidence, most_s: float) -> None:
+    async def _hold(
+        self, step: Step, silences: Mapping[str, str], parted: Sequence[str], most_s: float
+    ) -> None:
         """Wait until the active fault has had its effect, or cannot be expected to have one any more.
 
         Where enough nodes are left, one of them must lead, and clients must be served. Nodes that are paused, slow or
         cut off must also have missed their timeouts.
+        silences: {a node that this fault has paused or ended: which}. parted: the nodes that it has cut off
         """
-        force, since_s = in_force(self._cluster), now_s()
-        parts_nodes = any(CLIENT not in link for link in force.cut)
-        hit = {*force.silenced, *(begun.nodes if parts_nodes else ())}
-        stalls = "paused" in force.silenced.values() or "throttle" in self._nemesis(step.nemesis).needs
-        least_s = self._failover_s if parts_nodes or stalls else 0.0
+        hit, since_s = {*silences, *parted}, now_s()
+        self._away |= hit
+        stalls = "paused" in silences.values() or "throttle" in self._nemesis(step.nemesis).needs
+        least_s = self._failover_s if parted or stalls else 0.0
         if not hit:
             counts = self._recorder.counts
             enough = counts["ok"] + EXPOSED
             await until(lambda: counts["ok"] >= enough, min(most_s, EXPOSED_WITHIN_S), POLL_S)
-        elif _leaves_enough(hit, self._cluster.roles):
+        elif _leaves_enough(self._away, self._cluster.roles):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(most_s, self._patience_s)):
-                    await self._is_led(hit)
+                    await self._is_led(self._away)
                     await self._serves(math.inf)
         effect_s = now_s() if hit else since_s
         until_s = min(since_s + most_s, max(since_s + least_s, effect_s + LINGER_S))
         await asyncio.sleep(max(0.0, until_s - now_s()))
+
+
+def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
+    """Return the faults of a schedule, the halves of a pair together. A half without the other is a single fault."""
+    turns: dict[int, list[Turn]] = {}
+    for inject, heal in pairs(schedule):
+        least_s = 0.0 if inject.target == SERIES else heal.at_s - inject.at_s
+        if inject.follows and len(turns.get(inject.follows.step, ())) == 1:
+            turns[inject.follows.step].append(Turn(inject, least_s))
+        else:
+            turns[inject.number] = [Turn(replace(inject, follows=None), least_s)]
+    return [*turns.values()]
+
+
+def _word_of(halves: Sequence[Turn]) -> str:
+    first, last = halves[0].inject, halves[-1].inject
+    return (
+        str(Pair(first.word, last.word, last.follows.when, last.follows.on)) if last.follows else first.word
+    )
 
 
 def _leaves_enough(hit: Collection[str], roles: Mapping[str, str]) -> bool:

@@ -74,6 +74,9 @@ class Injector:
         self._is_over = False  # the load has ended
         self._turn = asyncio.Lock()  # held during an adaptive fault
         self._open: dict[int, Step] = {}
+        self._aims: dict[
+            int, str
+        ] = {}  # {number of a half of a pair: the node that it is aimed at in this run}
         self._failed: dict[int, str] = {}  # {step's number: why its inject failed}
         self._injected: dict[int, Evidence] = {}
         # What went wrong, in words; whether a fault could not be healed, so that no more are injected; and the
@@ -238,6 +241,9 @@ class Injector:
         left_s = began + self._time_limit_s + self.late_s - now_s()
         return not step.when or await reached(self._cluster, step.when, left_s)
 
+    def _aimed_step(self, step: Step) -> Step:
+        return replace(step, aim=self._aims[step.number]) if step.number in self._aims else step
+
     async def act(self, step: Step, hindered: str = "") -> Evidence:
         """Inject or heal one fault, record that, and return the evidence. hindered: why the fault cannot be injected"""
         nemesis = self._nemesis(step.nemesis)
@@ -254,7 +260,7 @@ class Injector:
         try:
             if hindered:
                 raise TimeoutError(hindered)
-            evidence: Evidence = await act(self._cluster, step)
+            evidence: Evidence = await act(self._cluster, self._aimed_step(step))
             if step.action == "inject":
                 self._injected[step.number] = evidence
         except Exception as error:

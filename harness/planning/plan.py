@@ -34,6 +34,7 @@ from crosswind.harness.planning import shapes
 from crosswind.nemesis import AIMABLE, NEMESES
 from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
 from crosswind.nemesis.own import OwnFault
+from crosswind.nemesis.pairs import OTHERS, Pair, is_aimed, kinds_in, ways, why_not
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
@@ -62,6 +63,8 @@ class Plan:
 
     workload:     one of ours by its name, or a user's own by a word (system/loading.py), as is `system`
     nemeses:      likewise, all at work in the one run; "kill:api" is aimed at a role or a node
+    turns:        if it has pairs, such as "kill-during-clock": those and the single faults, in the order of their
+                  turns. Pairs that are given in `nemeses` move here, and leave their halves there
     checks:       words of users' own checks
     network:      the one that is used: "hosts", "proxies" or "ssh"
     not_given:    those of time_limit_s, rate and nodes that were None. Copies and stored plans remember that here
@@ -94,6 +97,7 @@ class Plan:
     stretch: float = field(default=1.0, kw_only=True)
     may_skip: bool = field(default=False, kw_only=True, compare=False)
     not_given: tuple[str, ...] = field(default=(), kw_only=True)
+    turns: tuple[str, ...] = field(default=(), kw_only=True)
 
     def __post_init__(self) -> None:
         self._fill_in()
@@ -104,6 +108,7 @@ class Plan:
         if self.schedule is not None:
             self._follow(Path(self.schedule).resolve())  # `latest` is another run as soon as this one begins
         shapes.check_names(self.workloads)
+        self._split_pairs()
         self._check_nemeses()
         if self.consistency is not None:
             names = split_names(self.consistency)
@@ -127,10 +132,12 @@ class Plan:
             aims = dict.fromkeys([*roles.values(), *roles])
             if word != name and aim not in aims:
                 raise PlanError(f"--nemesis={word}: no such role or node; there are: {', '.join(aims)}")
+        self._check_pairs(roles)
         self._check_numbers()
         self._check_shape()
         if self.system == ORCHESTRATOR and (self.back_to_back or self.rate == AUTO_RATE):
             given = "--back-to-back" if self.back_to_back else "--rate=auto"
+            given = f"--nemesis={','.join(self.turns)}" if self.turns else given
             raise PlanError(
                 f"{given}: the orchestrator does not have this option; name a system with --system"
             )
@@ -144,6 +151,24 @@ class Plan:
             object.__setattr__(self, name, _USUAL[name])
         usual = [name for name in _USUAL if getattr(self, name) == _USUAL[name]]
         object.__setattr__(self, "not_given", tuple(it for it in usual if it in (*missing, *self.not_given)))
+
+    def _split_pairs(self) -> None:
+        """Move pairs from `nemeses` to `turns`. A copy with other nemeses, or with a schedule, loses its turns."""
+        if any(map(Pair.parse, self.nemeses)):
+            object.__setattr__(self, "turns", tuple(dict.fromkeys(self.nemeses)))
+            object.__setattr__(self, "nemeses", kinds_in(self.nemeses))
+        elif self.schedule is not None or kinds_in(self.turns) != self.nemeses:
+            object.__setattr__(self, "turns", ())
+        if self.turns:
+            object.__setattr__(self, "back_to_back", True)
+
+    def _check_pairs(self, roles: Mapping[str, str]) -> None:
+        faults = self.faults() if self.turns else {}
+        for word, turn in zip(self.turns, self.turn_words, strict=False):
+            if (pair := Pair.parse(turn)) and not ways(pair, faults, roles):
+                is_placed = len(roles) > 1 and is_aimed(faults[Aimed.parse(pair.second).name])
+                nearest = pair._replace(on=pair.on or (OTHERS if is_placed else ""))
+                raise PlanError(f"--nemesis={word}: {why_not(nearest, faults, roles)}")
 
     def _check_nemeses(self) -> None:
         for word in self.nemeses:
@@ -169,6 +194,7 @@ class Plan:
         object.__setattr__(self, "schedule", str(path))
         steps = self.steps
         object.__setattr__(self, "nemeses", self.nemeses_of(steps))
+        object.__setattr__(self, "back_to_back", self.back_to_back or any(step.follows for step in steps))
         object.__setattr__(self, "time_limit_s", max(self.time_limit_s, steps[-1].at_s + LAST_S))
         self._fill_in()
 
@@ -246,6 +272,15 @@ class Plan:
         return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
 
     @property
+    def turn_words(self) -> list[str]:
+        """Return what takes turns, as histories name it: `turns`, or else `fault_words`."""
+        names = dict(zip(self.nemeses, self.fault_words, strict=True))
+        return [
+            str(pair.renamed(names)) if (pair := Pair.parse(word)) else names[word]
+            for word in self.turns or self.nemeses
+        ]
+
+    @property
     def aimed_faults(self) -> dict[str, Aimed]:
         """Return the name and the aim of each of `fault_words`."""
         return {word: Aimed.parse(word) for word in self.fault_words}
@@ -278,7 +313,7 @@ class Plan:
         """Such as append-partition-local-s7; options other than the usual ones follow."""
         parts = [
             _joined([*map(name_of, self.workloads)]),
-            _joined(self.fault_words),
+            _joined(self.turn_words),
             self.subject.where(self),
             f"s{self.seed}",
         ]
@@ -362,14 +397,17 @@ class Plan:
                 )
             return shlex.join([*(f"{variable(name)}={kept[name]}" for name in kept), *sys.orig_argv])
         words = ["pytest", f"{flag('workload')}={self.workload}"]
-        if named := [word for word in self.nemeses if schedule is None or is_own(word)]:
+        if named := (self.turns or self.nemeses) if schedule is None else [*filter(is_own, self.nemeses)]:
             words.append(f"{flag('nemesis')}={','.join(named)}")
         for option in fields(self)[2:]:
             value = schedule if option.name == "schedule" else getattr(self, option.name)
             name = _option(option.name)
             if name == "consistency" and "," in (value or ""):
                 name = "consistency-models"  # to --consistency, a comma asks for another run
-            is_usual = option.name in ("not_given", *self.not_given) or (name, value) == ("nodes", NODES)
+            is_usual = option.name in ("not_given", "turns", *self.not_given) or (name, value) == (
+                "nodes",
+                NODES,
+            )
             if is_usual or not option.compare or (name == "network" and self.ssh):
                 continue
             if option.default is False:
@@ -381,7 +419,7 @@ class Plan:
     def to_json(self) -> dict[str, Any]:
         plan = asdict(self) | {"nemeses": [*map(str, self.nemeses)], "checks": [*map(str, self.checks)]}
         del plan["tried"]
-        return plan | {"not_given": [*self.not_given]}
+        return plan | {"not_given": [*self.not_given], "turns": [*map(str, self.turns)]}
 
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
@@ -392,9 +430,7 @@ class Plan:
             "first_key", [plan.get("workload", "")]
         ):
             plan = {"first_key": 0, **plan}  # and their keys began at 0
-        return cls(
-            **{**plan, "nemeses": tuple(plan.get("nemeses", ())), "checks": tuple(plan.get("checks", ()))}
-        )
+        return cls(**plan | {name: tuple(plan.get(name, ())) for name in ("nemeses", "checks", "turns")})
 
 
 class Planner(Protocol):

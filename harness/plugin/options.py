@@ -140,8 +140,8 @@ OPTIONS = (
         "nemesis",
         str,
         False,
-        "faults: {faults}; also kill:ROLE or FILE.py:Name; a comma puts several into one run,"
-        " a repeated flag makes several runs",
+        "faults: {faults}; also kill:ROLE, FILE.py:Name, or a pair such as kill-during-clock;"
+        " a comma puts several into one run, a repeated flag makes several runs",
         asks=True,
     ),
     Option("cluster", str, True, "where the system runs: local, docker, simulator (or sim)", asks=True),

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from crosswind.reports.hunt.journal import Failure, Outcome
-from crosswind.reports.hunt.names import NO_FAULT, Name
+from crosswind.reports.hunt.names import NO_FAULT, Name, includes
 
 # A failure at so many different crash points does not depend on the point.
 ANY_POINT = 3
@@ -82,11 +82,24 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
     groups: list[Group] = []
     for name, case in sorted(zip(names, cases, strict=True), key=lambda pair: _conditions(pair[0])):
         workload = case.first.failed_workload
-        if group := next((it for it in groups if it.name.covers(name, workload)), None):
+        covering = (it for it in groups if it.name.covers(name, workload) or _explains(it.cases[0], case))
+        if group := next(covering, None):
             group.cases.append(case)
         else:
             groups.append(Group(name, [case]))
     return sorted(groups, key=lambda group: group.found_s)
+
+
+def _explains(shrunk: Case, other: Case) -> bool:
+    """Return whether a shrunk case may be the cause of one that still has faults of several kinds in its name.
+
+    That one has no exact name yet: its crash point may be chance, and one of its faults may include the needed one.
+    """
+    name, mixed = shrunk.failure.name, other.failure.name
+    if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:
+        return False
+    is_shrunk = shrunk.smallest is not shrunk.first or not shrunk.is_mixed
+    return is_shrunk and all(any(includes(it, fault) for it in mixed.faults) for fault in name.faults)
 
 
 def _size(outcome: Outcome) -> tuple[int, bool, int]:

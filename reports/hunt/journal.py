@@ -68,10 +68,19 @@ class Mix(Struct, frozen=True):
     value_bytes: int = 0
     quiet_s: float = 0.0
     stretch: float = 1.0
+    turns: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{'s' * (self.nodes > 1)}"
-        return ", ".join([self.workload, "+".join(self.nemeses), nodes, *self.shapes])
+        faults = (
+            f"{len(self.turns)} pairs of faults" if self.turns[1:] else "+".join(self.turns or self.nemeses)
+        )
+        return ", ".join([self.workload, faults, nodes, *self.shapes])
+
+    @property
+    def takes_turns(self) -> bool:
+        """Return whether its faults, or its pairs of faults, come one after another."""
+        return self.back_to_back or bool(self.turns)
 
     @property
     def workloads(self) -> tuple[str, ...]:
@@ -99,7 +108,7 @@ class Attempt(Struct, frozen=True):
     """A run to make.
 
     of:       the number of the failing run that it repeats or shrinks
-    schedule: None: drawn
+    schedule: None: drawn. times: how often the run goes through it
     rechecks: the number of a doubted run, which it repeats while no other cluster runs
     """
 
@@ -109,6 +118,7 @@ class Attempt(Struct, frozen=True):
     of: int | None = None
     schedule: list[dict[str, Any]] | None = None
     rechecks: int | None = None
+    times: int = 1
 
 
 class Failure(Struct, frozen=True):
@@ -138,6 +148,8 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     reached:   how far the system came: its nodes' start, their first operations, or the load
     faults:    how many took effect. points: the crash points that it saw and tried
     effective: those of the mix's nemeses that took effect
+    pairs:     the pairs of faults that have their proof, each with its place, such as "kill-during-clock@same"
+    unproven_pairs: those that began, and lack it
     failovers: how often another node became leader; None: no other node can lead
     broke:     an error of the client ended it, its requests got no answer, or it could not be judged at all
     at_s:      the hunt's time at its end
@@ -171,6 +183,8 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     stall_s: float = 0.0
     doubted: bool = False
     suspect: Failure | None = None
+    pairs: tuple[str, ...] = ()
+    unproven_pairs: tuple[str, ...] = ()
     deletes: dict[str, str] = {}
 
     @property
@@ -189,7 +203,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
         mix = self.attempt.mix
         if not self.is_judged or not self.faults:
             return ()
-        all_did = (self.ending == "yes" and not mix.back_to_back) or len(mix.nemeses) == 1
+        all_did = (self.ending == "yes" and not mix.takes_turns) or len(mix.nemeses) == 1
         return mix.nemeses if all_did else self.effective
 
 

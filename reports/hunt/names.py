@@ -9,7 +9,7 @@ from fnmatch import fnmatchcase
 from msgspec import Struct
 
 from crosswind.checkers.verdict import Anomaly
-from crosswind.nemesis import does_of
+from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.reports.rules import FAILED_CHECK
 
@@ -81,6 +81,17 @@ def harms(nemeses: Iterable[str]) -> tuple[str, ...]:
     """Return nemeses as names list them: sorted, without aims, and crash points by their harm."""
     names = (Aimed.parse(word).name.replace(" ", "-") for word in nemeses)
     return tuple(sorted({does_of(name).counts_as or name for name in names}))
+
+
+def includes(one: str, other: str) -> bool:
+    """Return whether one fault does all that another does, as `power-off` and `rotate` kill nodes."""
+    if one == other or one not in NEMESES or other not in NEMESES or other == NO_FAULT:
+        return one == other
+    harms, others = does_of(one).harms, does_of(other).harms
+    # Each fault of single connections leaves callers without their answers.
+    return harms == others == {"connections"} or (
+        others <= harms and NEMESES[other].needs <= NEMESES[one].needs
+    )
 
 
 def workloads_in(word: str) -> tuple[str, ...]:

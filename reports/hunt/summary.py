@@ -13,6 +13,7 @@ from typing import Any
 
 from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
+from crosswind.nemesis.pairs import DURING, OTHERS, SAME
 from crosswind.reports import points, words
 from crosswind.reports.account import Account, Effect, Entry
 from crosswind.reports.hunt.groups import Group, failure_of, grouped
@@ -22,6 +23,7 @@ from crosswind.reports.hunt.units import (
     COMBINATIONS,
     FAULTS,
     NODES,
+    PAIRS,
     POINTS,
     RUNS,
     SHAPES,
@@ -154,17 +156,19 @@ class Summary:
         """Return a line for each reason why something was not tested."""
         gaps = [it for it in self.account if it.is_gap and it.unit != RUNS]
         named = {it.case for it in gaps if it.unit in LISTED}
-        reasons: dict[str, list[Entry]] = {}
+        reasons: dict[tuple[str, bool], list[Entry]] = {}
         for entry in gaps:
             is_told = entry.effect is Effect.UNKNOWN and not self.findings  # as a blocker
             if not is_told and not (entry.unit == COMBINATIONS and entry.case in named):
-                reasons.setdefault(entry.reason, []).append(entry)
-        return [f"{_names(entries)}: {why}" for why, entries in reasons.items()]
+                reasons.setdefault((entry.reason, entry.unit == PAIRS), []).append(entry)
+        return [f"{_names(entries)}: {why}" for (why, _), entries in reasons.items()]
 
 
 def _names(entries: Sequence[Entry]) -> str:
     if entries[0].unit == POINTS:
         return count(len(entries), "crash point")
+    if entries[0].unit == PAIRS and len(entries) > DOUBTS_TOLD:
+        return count(len(entries), "ordered pair")
     return ", ".join(
         f"{count(it.size - it.tried, 'combination')} of {it.case}" if it.unit == COMBINATIONS else it.case
         for it in entries
@@ -193,6 +197,27 @@ def frequency(finding: Group) -> str:
     )
 
 
+def order(finding: Group) -> str:
+    """Say in which order the last pair of a finding came, and whether it needed both halves; "" without a pair."""
+    case = finding.cases[0]
+    injects = {step["number"]: step for step in case.failure.schedule if step["action"] == "inject"}
+    seconds = [it for it in injects.values() if "follows" in it and it["follows"]["step"] in injects]
+    if not seconds:
+        return ""
+    second, follows = seconds[-1], seconds[-1]["follows"]
+    first = injects[follows["step"]]["nemesis"]
+    when = f"while {first} lasted" if follows["when"] == DURING else f"in the recovery from {first}"
+    where = {SAME: ", on the same node", OTHERS: ", on another node"}.get(follows["on"], "")
+    said = f"{second['nemesis']} began {when}{where}"
+    if len(injects) > 2:
+        return f"in the last pair, {said}"
+    passed = [
+        {step["number"] for step in it.attempt.schedule or ()} for it in case.follow_ups if it.ending == "yes"
+    ]
+    needs_both = all(any(it & injects.keys() == {half} for it in passed) for half in injects)
+    return f"{said}; {'each of them alone passed' if needs_both else 'it is not known yet whether both are needed'}"
+
+
 def line(outcome: Outcome) -> str:
     """Return a run's line of progress."""
     attempt = outcome.attempt
@@ -216,7 +241,8 @@ def text(summary: Summary) -> str:
     for finding in summary.findings:
         run = finding.cases[0].shown
         lines += ["", str(finding.name), *_field("  what", failure_of(run).headline)]
-        lines += _field("  with", str(run.attempt.mix)) + _field("  seen", frequency(finding))
+        lines += _field("  with", str(run.attempt.mix)) + _field("  order", order(finding))
+        lines += _field("  seen", frequency(finding))
         report = f"{directory}/{run.directory}/report.html" if run.directory else "not saved"
         lines += [f"  report:   {report}", *[f"  again:    {run.command}"] * bool(run.command)]
         if run.reached == "start":
@@ -232,6 +258,8 @@ def text(summary: Summary) -> str:
         lines += _field(
             label, ", ".join(f"{case.removeprefix('nodes=')} ({summary.tries[unit, case]})" for case in tried)
         )
+    if summary.entries(PAIRS):
+        lines += _field("pairs", f"{summary.account.count(PAIRS)} tried")
     if summary.points:
         lines += _field("points", f"{summary.account.count(POINTS)} tried")
     lines += _field("excluded", ", ".join(f"{name} ({n})" for name, n in summary.excluded.items()))
@@ -255,6 +283,8 @@ def page(summary: Summary) -> str:
         most=RUNS_LISTED,
         clock=clock,
         frequency=frequency,
+        order=order,
+        pairs=PAIRS,
         points_table=points.table,
     )
 

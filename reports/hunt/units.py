@@ -10,6 +10,7 @@ from crosswind.reports.hunt.journal import Outcome
 
 WORKLOADS, FAULTS, NODES = "workloads", "kinds of fault", "node counts"
 SHAPES, DELETES = "shapes", "kinds of delete"
+PAIRS = "ordered pairs"
 COMBINATIONS, POINTS, FAILOVERS, RUNS = "combinations", "crash points", "failovers", "runs"
 
 

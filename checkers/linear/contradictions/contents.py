@@ -32,6 +32,13 @@ def _elements(read: Operation) -> tuple[Any, ...]:
     return read.result or ()
 
 
+def _repeated(element: Any, elements: tuple[Any, ...]) -> str:
+    """Say how often and where a list has an element, since the list itself may be shortened."""
+    first, second, *more = (at for at, it in enumerate(elements, 1) if it == element)
+    often = f"in {2 + len(more)} places, first" if more else "twice,"
+    return f"element {said(element)} {often} at positions {first} and {second}"
+
+
 def _out_of_nowhere(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Told]:
     for element, times in Counter(_elements(read)).items():
         mine = appends.get(element, [])
@@ -48,7 +55,7 @@ def _out_of_nowhere(read: Operation, appends: dict[Any, list[Operation]]) -> Ite
         elif times > len(mine):
             yield Told(
                 "duplicate-element",
-                f"{did(read)}, which has {said(element)} {times} times, but it was appended only by"
+                f"{did(read)}, which has {_repeated(element, read.result)}, but it was appended only by"
                 f" {all_named(mine, by)}",
             )
 
@@ -114,8 +121,8 @@ def sets(scene: Scene) -> Iterator[Told]:
             (adds if op.f == "add" else removes)[op.argument].append(op)
     for op in scene.returned("read"):
         if isinstance(op.result, tuple):
-            element, times = Counter(op.result).most_common(1)[0]
-            told = f"{did(op)}, which has {said(element)} {times} times; a set has an element once"
+            element, _ = Counter(op.result).most_common(1)[0]
+            told = f"{did(op)}, which has {_repeated(element, op.result)}; a set has an element once"
             yield Told("duplicate-element", told)
     looks = [_Look(op) for op in scene.returned("read", "contains")]
     touched = dict.fromkeys(op.argument for op in scene.core if op.f in ("add", "remove"))

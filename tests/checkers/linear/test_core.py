@@ -225,7 +225,7 @@ CONTRADICTIONS: list[tuple[str, str, str, list[tuple[Any, ...]]]] = [
      [("append", 1, 1, 0, 1, 0), ("append", 2, 2, 2, 3, 0), (R, None, (1,), 4, 5, 1)]),
     ("append", "never-appended", "no successful append of 9 is recorded", [(R, None, (9,), 0, 1, 0)]),
     ("append", "duplicate-element",
-     "which has 1 2 times, but it was appended only by append #0 (value 1, process 0)",
+     "which has element 1 twice, at positions 1 and 2, but it was appended only by append #0 (value 1, process 0)",
      [("append", 1, 1, 0, 1, 0), (R, None, (1, 1), 2, 3, 1)]),
     ("append", "append-order", "which has 2 before 1, but append #0 (value 1, process 0) completed",
      [("append", 1, 1, 0, 1, 0), ("append", 2, 2, 2, 3, 0), (R, None, (2, 1), 4, 5, 1)]),

@@ -17,11 +17,13 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.search.executors import processes
 from crosswind.harness.search.loop import drive
 from crosswind.nemesis.bursts import pairs
+from crosswind.nemesis.nemesis import Follows
+from crosswind.nemesis.pairs import Pair
 from crosswind.nemesis.schedule import draw, to_json
 from crosswind.reports.hunt.groups import grouped
 from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix, Options, Outcome, read
 from crosswind.reports.hunt.names import Name, is_excluded, name_of
-from crosswind.reports.hunt.summary import text
+from crosswind.reports.hunt.summary import order, text
 from crosswind.reports.stored.record import RecordError
 from tests.systems.stores import described
 
@@ -40,9 +42,15 @@ def drawn(plan):
     if not plan.back_to_back:
         return to_json(draw(plan.fault_words, plan.seed, nodes, (), plan.length_s / plan.pace, known=known))
     steps = []
-    for turn, word in enumerate(plan.fault_words[: int(plan.length_s)]):
-        inject, heal = pairs(draw([word], plan.seed, nodes, (), 60, known=known))[0]
-        steps += [replace(it, number=turn, at_s=turn + late_s) for it, late_s in ((inject, 0), (heal, 0.5))]
+    for turn, word in enumerate(plan.turn_words[: int(plan.length_s)]):
+        pair = Pair.parse(word)
+        for half, kind in enumerate(pair[:2] if pair else [word]):
+            inject, heal = pairs(draw([kind], plan.seed, nodes, (), 60, known=known))[0]
+            follows = Follows(2 * turn, pair.when, pair.on) if half else None
+            steps += [
+                replace(it, number=2 * turn + half, at_s=turn + half / 10 + late_s, follows=follows)
+                for it, late_s in ((inject, 0), (heal, 0.5))
+            ]
     return to_json(steps)
 
 
@@ -54,6 +62,7 @@ def answer(model, job):
     outcome = model(attempt, schedule) or Outcome(attempt, "yes", faults=len(schedule) // 2)
     if outcome.ending == "yes" and outcome.faults and not outcome.effective:
         outcome.effective = tuple(dict.fromkeys(step["nemesis"] for step in schedule))
+    outcome.pairs = attempt.mix.turns[: len(schedule) // 4] if outcome.is_judged else ()
     outcome.took_s = plan.length_s + plan.quiet_s + 2
     return outcome
 
@@ -105,16 +114,24 @@ def mixes(summary):
 def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     summary = hunted(correct, time_s=1200, seed=seed)
     assert summary.conclusion[0] == "yes" and 1180 < summary.spent_s <= 1200
-    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and [*summary.left_out] == ["bit-rot"]
-    calm, *early = mixes(summary)[:4]
-    assert calm.nemeses == ("none",) and all(mix.back_to_back for mix in early)
+    assert {"power-off", "clock"} <= summary.tried["faults"].keys() and [*summary.left_out] == [
+        "bit-rot",
+        "wipe",
+    ]
+    calm, *later = mixes(summary)
+    early = [mix for mix in later[:6] if not mix.turns and "many keys" not in mix.shapes]
+    assert calm.nemeses == ("none",) and later[1].turns and summary.outcomes[1].at_s < 60
     assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
     assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
-    assert {it for mix in (calm, *early) for it in mix.shapes} == {"hot key", "quiet time"}
-    assert mixes(summary)[4].shapes == ("many keys",)
-    deep = [mix for mix in mixes(summary)[4:] if not mix.back_to_back]
-    assert {(("crash-point-kill",), 1), (("crash-point-kill",), 3)} <= {(it.nemeses, it.nodes) for it in deep}
-    assert any(len(mix.nemeses) > 1 for mix in deep) and any(mix.stretch > 1 for mix in deep)
+    assert {it for mix in (calm, *later[:6]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
+    deep = [mix for mix in later if not mix.takes_turns]
+    assert {(("crash-point-kill",), 1), (("crash-point-power",), 1)} <= {
+        (it.nemeses, it.nodes) for it in deep
+    }
+    assert any(mix.stretch > 1 for mix in deep)
+    # No two faults meet again while others have not met.
+    met = [Pair.parse(word)[:2] for it in summary.outcomes if it.attempt.mix.nodes == 3 for word in it.pairs]
+    assert len(set(met[:100])) == 100 <= summary.account.count("ordered pairs").tried
     assert "large values: Client declares no max_value_bytes" in summary.gaps
 
 
@@ -198,8 +215,12 @@ def test_what_cannot_run_is_dropped_once_and_told(part, reached):
 
 def test_a_fault_is_drawn_again_if_unknown_and_less_if_without_effect():
     def runs(ending):
-        summary = hunted(lambda it, _: it.mix.nemeses == ("partition",) and Outcome(it, ending), time_s=400)
-        return sum(mix.nemeses[0] == "partition" for mix in mixes(summary))
+        summary = hunted(
+            lambda it, _: it.mix.nemeses == ("partition",) and Outcome(it, ending),
+            without=("pairs",),
+            time_s=400,
+        )
+        return sum(mix.nemeses == ("partition",) for mix in mixes(summary))
 
     assert runs("vacuous") < runs("unknown")
 
@@ -229,10 +250,10 @@ def test_own_parts_join_and_unpromised_ones_do_not():
     )
     space = Space(Options("promises.py", 1))
     assert "promises.py:Flood" in space.faults and space.nodes == [3]
-    assert {*space.left_out} == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot"}
-    assert [*Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot"))).left_out] == [
-        "nodes=1"
-    ]
+    assert {*space.left_out} == {"power-off", "crash-point-power", "queue", "nodes=1", "bit-rot", "wipe"}
+    assert [
+        *Space(Options("promises.py", 1, include=("power-off", "queue", "bit-rot", "wipe"))).left_out
+    ] == ["nodes=1"]
 
 
 def test_exclusion_covers_a_cause_and_no_other():
@@ -259,6 +280,12 @@ def test_exclusion_covers_a_cause_and_no_other():
         ("a/kill/x a/kill/x a/kill/y", "a/kill/x a/kill/y"),
         ("a/kill/x a/kill/y a/kill/z", "a/kill"),
         ("a/kill a/none/set", "a/none/set"),
+        ("a/kill/x a/pause+rotate b/pause+rotate", "a/kill/x b/pause+rotate"),
+        ("a/reset a/close+kill a/kill+pause", "a/reset a/kill+pause"),
+        (
+            "a/power-off a/kill+pause a/partition a/latency+loss",
+            "a/power-off a/kill+pause a/partition a/latency+loss",
+        ),
     ],
 )
 def test_equal_findings_are_grouped(names, findings):
@@ -300,3 +327,78 @@ def test_only_transactions_get_the_consistency_model():
     options = Options("both.py", 1, consistency=("causal", "serializable"))
     plans = [plan_of(options, Mix(workload, ("none",), 1)) for workload in ("txn", "register")]
     assert [plan.consistency for plan in plans] == ["causal,serializable", None]
+
+
+@pytest.mark.slow
+def test_short_hunts_begin_with_other_faults_and_reach_every_kind_between_them():
+    summaries = [hunted(correct, seed=seed, time_s=90) for seed in range(10)]
+    assert len({frozenset(mixes(it)[1].nemeses) for it in summaries}) > 5
+    assert len({next(mix.turns[0] for mix in mixes(it) if mix.turns) for it in summaries}) > 3
+    tried = {entry.case for it in summaries for entry in it.entries("kinds of fault") if entry.tried}
+    assert tried == {*summaries[0].offered["faults"]} - {"none"}
+    assert all(it.spent_s > 80 for it in summaries)
+
+
+def test_named_faults_go_before_shapes_that_cost_time_and_before_pairs():
+    named = (
+        "kill",
+        "pause",
+        "stop",
+        "partition",
+        "churn",
+        "deposed",
+        "rotate",
+        "disk",
+        "power-off",
+        "slow-ack",
+    )
+    summary, untried = hunted(correct, nemeses=named, time_s=90), {*named}
+    for outcome in summary.outcomes:
+        mix = outcome.attempt.mix
+        assert not (untried and (mix.turns or {"many keys", "quiet time"} & {*mix.shapes}))
+        untried -= {*outcome.faults_tried}
+    assert not untried and summary.conclusion[0] == "yes"
+
+
+def test_a_named_pair_must_be_proven_and_an_unwanted_one_is_not_drawn():
+    def unproven(attempt, _):
+        mix = attempt.mix
+        return mix.turns and Outcome(
+            attempt, "vacuous", faults=2, effective=mix.nemeses, unproven_pairs=mix.turns
+        )
+
+    summary = hunted(correct, nemeses=("kill-during-pause@same",), time_s=60)
+    assert {it for mix in mixes(summary) for it in mix.turns} == {"kill-during-pause@same"}
+    assert summary.conclusion[0] == "yes" and "1 of 1 ordered pairs tried" in text(summary)
+    summary = hunted(unproven, nemeses=("kill-during-pause@same",), time_s=60)
+    assert summary.conclusion[0] == "unknown" and "was asked for, but no proof" in summary.blockers[0]
+    summary = hunted(correct, nemeses=("kill", "pause"), without=("kill-during-pause",), time_s=100)
+    turns = {it.partition("@")[0] for mix in mixes(summary) for it in mix.turns}
+    assert "kill-after-pause" in turns and "kill-during-pause" not in turns
+    summary = hunted(correct, without=("pairs",), time_s=60)
+    assert not any(mix.turns for mix in mixes(summary)) and "pairs: left out by --without" in summary.gaps
+
+
+@pytest.mark.parametrize(
+    ("needs", "name", "told"),
+    [
+        (
+            {"kill", "pause"},
+            "kill+pause",
+            "kill began while pause lasted, on the same node; each of them alone passed",
+        ),
+        ({"kill"}, "kill", ""),
+    ],
+)
+def test_shrinking_finds_out_whether_both_halves_were_needed(needs, name, told):
+    def model(attempt, schedule):
+        kinds = {step["nemesis"] for step in schedule}
+        failure = Failure(name_of("", Anomaly("lost", ""), kinds, "", "set"), "lost", "", "", schedule, 1)
+        is_in_order = len(needs) == 1 or any("follows" in step for step in schedule)
+        return needs <= kinds and is_in_order and Outcome(attempt, "no", failure=failure)
+
+    summary = hunted(model, nemeses=("kill-during-pause@same",), workloads=("set",), nodes=(3,))
+    (finding,) = summary.findings
+    assert (str(finding.name), order(finding)) == (f"lost-write/{name}", told)
+    assert told in Path("report.html").read_text()
+    assert all(it.attempt.times > 10 for it in summary.outcomes if it.attempt.purpose == "repeat")

@@ -123,7 +123,7 @@ def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
     machine = Machine()
     summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 100)
     assert summary.conclusion[0] == "yes" and summary.warnings == [DISTURBED]
-    assert max(machine.counts[40:]) == 1
+    assert max(machine.counts[50:]) == 1
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,9 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
 
     account = account_of(space, outcomes)
     assert {unit: cases(account, unit, tried=True) for unit in expected} == expected
-    assert {count.unit: count.known for count in account.counts} == {
+    assert not cases(account, units.PAIRS, tried=True)
+    assert {units.PAIRS: 0} | {count.unit: count.known for count in account.counts} == {
+        units.PAIRS: len({pair[:2] for pairs in space.pairs.values() for pair in pairs}),
         units.WORKLOADS: len(WORKLOADS),
         units.FAULTS: len(NEMESES) - 1,
         units.NODES: len({1, 3, *options.nodes}),

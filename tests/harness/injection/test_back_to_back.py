@@ -75,7 +75,7 @@ class Model:
         return {}
 
     async def keep_replies(self, links):
-        return {"client->a": {"lost_replies": self.lost_replies.pop(0) if self.lost_replies else 1}}
+        return {"->".join(links[0]): {"lost_replies": self.lost_replies.pop(0) if self.lost_replies else 1}}
 
 
 def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
@@ -102,7 +102,7 @@ def play(kinds=KINDS, seed=1, schedule=None, cluster=None, **options):
 
     clock.run(run())
     assert not cluster.out
-    facts = {"nemeses": kinds, "system": "model", "nodes": cluster.nodes, **injector.facts}
+    facts = {"nemeses": plan.nemeses, "system": "model", "nodes": cluster.nodes, **injector.facts}
     return injector, History(ops=recorder.ops, facts=facts), took_s[0]
 
 
@@ -185,7 +185,7 @@ def test_a_run_with_time_for_one_wrong_clock_makes_it_jump():
         return draw([word], seed, Model.nodes, (), DRAFT_S)
 
     firsts = [Turns(["clock"], seed, draft, 1.0).next("clock", long=False) for seed in range(20)]
-    assert all(turn.inject.target.startswith("jump-") for turn in firsts)
+    assert all(turn.inject.target.startswith(("jump-", "strobe-")) for turn in firsts)
 
 
 def test_a_run_with_time_for_one_fault_of_a_disk_makes_it_refuse():

@@ -1,0 +1,86 @@
+"""Puts a hunt's pairs of faults in order: the least tried first.
+
+There are hundreds, and many are alike: a kill during `loss` is much like a power loss during `reorder`. So pairs fall
+into classes by what their halves declare, and each class gets a turn before any gets a second.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import Counter
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from random import Random
+
+from crosswind.harness.hunt.space import Space
+from crosswind.nemesis.does import Does, declared
+from crosswind.nemesis.pairs import DURING, SAME, Pair, takes_away
+from crosswind.reports.hunt.journal import Mix, Outcome
+
+
+class PairChooser:
+    """The pairs that have had a turn, or are planned in a run that is under way."""
+
+    def __init__(self, space: Space) -> None:
+        self._space = space
+        self._tries = Counter[str]()
+
+    @property
+    def has_asked_due(self) -> bool:
+        """Return whether a pair that --nemesis names has had no turn."""
+        tried = [Pair.parse(word) for word in +self._tries]
+        return any(not any(it and _is_way_of(it, asked) for it in tried) for asked in self._space.asked_pairs)
+
+    def count(self, mix: Mix) -> None:
+        self._tries.update(mix.turns)
+
+    def learn(self, outcome: Outcome) -> None:
+        """Take back the pairs that a run had no time for. If it began none, they all count, so that others follow."""
+        if begun := {*outcome.pairs, *outcome.unproven_pairs}:
+            self._tries.subtract({*outcome.attempt.mix.turns} - begun)
+
+    def in_order(
+        self, rng: Random, pairs: Sequence[Pair], nodes: int, weights: Mapping[str, float]
+    ) -> Iterator[Pair]:
+        """Yield each two faults in one of their ways, as if each were tried as soon as it is yielded.
+
+        The seed decides among equals, by the weights of the halves. While a crash of the same node is untried during
+        some class of fault, two pairs of three are such: recovery runs least in everyday use, and never under a fault.
+        """
+        plans = {fault: self._space.alone[fault, nodes] for fault in weights}
+        does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
+        sorts = {fault: (frozenset(it.harms), takes_away(it)) for fault, it in does.items()}
+        # What a pair has in common with others, from the most to the least.
+        kin: dict[Pair, list[Hashable]] = {}
+        tries = Counter[Hashable]()
+        for pair in self._space.pairs[nodes]:
+            if pair.first in sorts and pair.second in sorts:
+                classes = sorts[pair.first], sorts[pair.second]
+                kin[pair] = [pair[:2], pair, classes, (classes, pair.when, pair.on)]
+                tries.update(dict.fromkeys(kin[pair], self._tries[str(pair)]))
+        drawn = {it: rng.expovariate(weights[it.first] * weights[it.second] + 1e-9) for it in pairs}
+        named = {it for it in pairs if any(_is_way_of(it, asked) for asked in self._space.asked_pairs)}
+        crashes = {it for it in pairs if (it.when, it.on) == (DURING, SAME) and _is_crash(does[it.second])}
+        heaviest = {
+            sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
+        }
+        places = {sort: rng.expovariate(weight**4 + 1e-9) for sort, weight in heaviest.items()}
+        left = [*pairs]
+        for turn in itertools.count(1):
+            fresh = [it for it in left if it in named and not tries[it]]
+            if turn % 3 and not fresh:
+                fresh = [it for it in left if it in crashes and not tries[kin[it][-1]]]
+                first = min((places[sorts[it.first]] for it in fresh), default=0)
+                fresh = [it for it in fresh if places[sorts[it.first]] == first]
+            if not left:
+                return
+            yield (pair := min(fresh or left, key=lambda it: ([tries[key] for key in kin[it]], drawn[it])))
+            tries.update(kin[pair])
+            left = [it for it in left if it != pair and (it in named or it[:2] != pair[:2])]
+
+
+def _is_way_of(way: Pair, asked: Pair) -> bool:
+    return asked in (way, way._replace(on=""))
+
+
+def _is_crash(does: Does) -> bool:
+    return does.outage and "unsynced" in does.harms

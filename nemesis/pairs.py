@@ -1,0 +1,151 @@
+"""Pairs of faults: the second begins while the first lasts, or in the recovery from it.
+
+Most failures of distributed systems need two or three events in a certain order (Yuan et al., Simple Testing Can
+Prevent Most Critical Failures, 2014). Which pairs exist follows from what the faults declare (does.py), so new faults
+and user-defined ones join in.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from itertools import chain
+from pathlib import Path
+from typing import NamedTuple
+
+from crosswind.nemesis import AIMABLE
+from crosswind.nemesis.does import Does, declared
+from crosswind.nemesis.nemesis import Aimed, Nemesis, Step
+from crosswind.nemesis.own import OwnFault
+
+DURING, AFTER = "during", "after"
+# The second fault hits the node that the first has hit, or one of those that carry on.
+SAME, OTHERS = "same", "others"
+# After such a fault a node may lack data that it has acknowledged, so the system depends on a majority of the others.
+_FRAGILE = frozenset({"data", "members", "unknown"})
+_WHO = re.compile(r"\b(leader|follower|one|random|all|majority)$")
+
+
+class Pair(NamedTuple):
+    """Two faults as --nemesis names them, such as "kill-during-clock@same". on: "" for wherever it can"""
+
+    first: str
+    second: str
+    when: str
+    on: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.second}-{self.when}-{self.first}" + (f"@{self.on}" if self.on else "")
+
+    @classmethod
+    def parse(cls, word: str) -> Pair | None:
+        """Return the pair that a word names; None for a single fault, whose file may have such a name."""
+        found = re.fullmatch(rf"(.+)-({DURING}|{AFTER})-(.+?)(?:@({SAME}|{OTHERS}))?", word)
+        file, _, name = word.partition(":")
+        if found is None or (file.endswith(".py") and Path(file).is_file() and not cls.parse(name)):
+            return None
+        return cls(found[3], found[1], found[2], found[4] or "")
+
+    def renamed(self, names: Mapping[str, str]) -> Pair:
+        return self._replace(first=names[self.first], second=names[self.second])
+
+
+def kinds_in(words: Iterable[str]) -> tuple[str, ...]:
+    """Return the kinds of fault that these single faults and pairs consist of."""
+    each = ((Pair.parse(word) or (word,))[:2] for word in words)
+    return tuple(dict.fromkeys(kind for kinds in each for kind in kinds))
+
+
+def takes_away(does: Does) -> bool:
+    """Return whether a fault may keep its node from working with the others."""
+    return does.outage or does.restarts or does.deposes
+
+
+def is_fragile(*faults: Nemesis) -> bool:
+    return any(declared(fault).harms & _FRAGILE for fault in faults)
+
+
+def is_aimed(fault: Nemesis) -> bool:
+    """Return whether a pair decides the node of this half. Upgrades and routine work have an order of their own."""
+    if isinstance(fault, OwnFault):
+        return fault.targets == ("one",)
+    return _is_aimable(fault) and bool(declared(fault).harms) and "versions" not in fault.needs
+
+
+def _is_aimable(fault: Nemesis) -> bool:
+    return isinstance(fault, OwnFault) or fault.name in AIMABLE
+
+
+def ways(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> list[Pair]:
+    """Return the pair once for each place where its second half can hit. faults: by name. roles: {node: role}"""
+    is_placed = is_aimed(faults[Aimed.parse(pair.second).name])
+    places = [pair.on] if pair.on else [SAME, OTHERS] if is_placed else [""]
+    return [it for on in places if not why_not(it := pair._replace(on=on), faults, roles)]
+
+
+def why_not(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> str:
+    """Return why two faults do not go together in this way; "" if they do."""
+    first, second = (faults[Aimed.parse(word).name] for word in pair[:2])
+    return next(chain(_out_of_order(pair, first, second), _out_of_place(pair, first, second, roles)), "")
+
+
+def _out_of_order(pair: Pair, first: Nemesis, second: Nemesis) -> Iterator[str]:
+    one, two = declared(first), declared(second)
+    for fault in (first, second):
+        if not _is_aimable(fault) or declared(fault).mixes:
+            yield f"{fault.name} cannot be aimed at a node, so it joins no pair"
+    if one.at_points or (two.at_points and pair.when == AFTER):
+        yield "a crash point chooses its own moment, so it can only begin during another fault"
+    if pair.when == AFTER and not takes_away(one):
+        yield f"no node has to recover from {first.name}"
+    if pair.when == DURING and (not one.harms or (isinstance(first, OwnFault) and not first.lasts)):
+        yield f"{first.name} may be over at once, so a fault can only begin after it"
+    if one.harms == two.harms and not takes_away(one) and not takes_away(two):
+        yield "both disturb the same thing, so neither could be proven"
+    if is_fragile(first) and is_fragile(second):
+        yield "both may cost a node its data, and no system promises to survive that twice"
+
+
+def _out_of_place(pair: Pair, first: Nemesis, second: Nemesis, roles: Mapping[str, str]) -> Iterator[str]:
+    one, two = declared(first), declared(second)
+    if pair.on and not is_aimed(second):
+        yield f"{second.name} chooses its own node; leave out @{pair.on}"
+    aims = (Aimed.parse(word).aim for word in pair[:2])
+    ones, twos = ({node for node in roles if aim in ("", node, roles[node])} for aim in aims)
+    if (pair.on == SAME and not ones & twos) or (pair.on == OTHERS and len(ones | twos) < 2):
+        yield "there is no such node"
+    if pair.on != SAME and takes_away(one) and takes_away(two) and is_fragile(first, second):
+        are_a_minority = min(Counter(roles.values()).values()) > 4 and is_aimed(first) and is_aimed(second)
+        if not are_a_minority:
+            yield "one may cost a node its data, so together they must leave a majority alone; that takes five nodes"
+    may_hit_others = pair.on == OTHERS or (not pair.on and len(roles) > 1)
+    if pair.when == DURING and not may_hit_others and not _reaches(one, two):
+        yield f"{second.name} can have no effect on a node under {first.name}"
+
+
+def _reaches(one: Does, two: Does) -> bool:
+    """Return whether a second fault can have an effect on the node that is under the first."""
+    if one.restarts:
+        return False
+    if one.outage:  # a paused node can only be killed
+        return two.outage and "unsynced" in two.harms
+    # A node that is cut off has no traffic, and nothing to write.
+    return not (one.deposes and two.harms & {"links", "disks"})
+
+
+def wants_leader(step: Step) -> bool:
+    """Return whether a drawn fault, once it is aimed at a single node, should hit the leader."""
+    return not step.target.endswith(("one", "random", "follower")) and step.options.get("of") != "one"
+
+
+def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
+    """Return a half with the target that names its node, so that it hits the like without the other half."""
+    words = ["leader", "one"] if leads else ["one", "random"]
+    targets = (_WHO.sub(word, step.target) for word in words)
+    # A crash point remembers its nodes, but another node may lead in a replay.
+    options = {name: {"of": words[0], "nodes": ""}.get(name, it) for name, it in step.options.items()}
+    return replace(
+        step, target=next((it for it in targets if it in fault.targets), step.target), options=options
+    )
