@@ -23,6 +23,8 @@ from crosswind.reports.exploration.result import (
 )
 from crosswind.reports.words import shorten, visible
 
+# The unit in the account of a recording that has failed or is empty. No consent to gaps lets that pass.
+RECORDINGS = "recordings"
 _MOST_ROWS, _MOST_STEPS = 6, 24
 
 
@@ -114,7 +116,11 @@ class Judgement(Exploration):
         was_judged = any(it.trials and it.validity is not Validity.VACUOUS for it in self.cases)
         if not was_judged or (self.idle_cases and not self.is_recorded):
             return Validity.VACUOUS
-        return Validity.YES
+        return Validity.UNKNOWN if self.recording_problem else Validity.YES
+
+    @property
+    def recording_problem(self) -> str:
+        return next((it.reason for it in self.account if it.unit == RECORDINGS), "")
 
     @property
     def exit_code(self) -> int:
@@ -133,10 +139,12 @@ def headline(result: Judgement) -> str:
         )
     if result.validity is Validity.VACUOUS:
         idle = [it.problem for it in result.idle_cases]
-        return f"vacuous: {idle[0] if idle else 'nothing was judged'}"
+        return f"vacuous: {idle[0] if idle else result.recording_problem or 'nothing was judged'}"
     reasons = [it.problem for it in result.cases if it.problem and it.validity is Validity.UNKNOWN]
     if flaky := result.having(Outcome.FLAKY):
         reasons.append(f"{len(flaky)} of {trials} failed, but the failure was not confirmed")
+    if result.recording_problem:
+        reasons.append(result.recording_problem)
     if not result.finished:
         reasons.append("the exploration was interrupted")
     return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps'}"

@@ -196,6 +196,9 @@ def _table(path: Path) -> dict[str, Any]:
     except tomllib.TOMLDecodeError as error:
         is_twice = re.search("overwrite|twice|redefine|mutate", str(error))
         remedy = "write key = \"text\" with plain quotes, or '''text''' if it has quotes or backslashes"
+        line = re.search(r"line (\d+)", str(error))
+        for odd in re.findall("[\xa0\u200b‘’“”]", text.split("\n")[int(line[1]) - 1] if line else "")[:1]:
+            remedy = f"that line has the character U+{ord(odd):04X}; type a plain space or quote in its place"
         raise PlanError(f"{error}; {'give each key once' if is_twice else remedy}") from None
 
 

@@ -11,9 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
-import psutil
-
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine import process_tree
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, variable
 from crosswind.harness.explore.appfile.guard import UNSET, inherited_urls, store_url
@@ -67,6 +66,8 @@ def expand(text: str, env: Mapping[str, str]) -> str:
 class _Service(Program):
     """A program of the user, which a shell runs in the file's folder."""
 
+    binds_all = True
+
     def __init__(self, file: AppFile, name: str, role: ServiceRole, url: str) -> None:
         shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
         # With `exec`, signals reach the program. But it takes neither a list of commands nor variables in front.
@@ -92,23 +93,22 @@ class _Service(Program):
         return replace(start, env=env | {name: expand(str(text), env) for name, text in start.env.items()})
 
     def _accepts(self, node: Node) -> bool:
-        """Tell whether the port accepts. Raises ClusterError at once if the program has taken it on localhost."""
-        try:
-            socket.create_connection((node.host, node.port), 1).close()
-        except ConnectionRefusedError:
-            program = psutil.Process(node.pid)
-            for process in (program, *program.children(recursive=True)):
-                for it in process.net_connections() if hasattr(process, "net_connections") else ():
-                    if it.status == psutil.CONN_LISTEN and it.laddr in (
-                        ("127.0.0.1", node.port),
-                        ("::1", node.port),
-                    ):
-                        raise ClusterError(
-                            f"roles.{node.role}.run: it listens only on localhost, where no proxy can stand in"
-                            " front of it; make it listen on $HOST:$PORT, as with --host $HOST --port $PORT"
-                        ) from None
-            return False
-        return True
+        """Tell whether the program listens. Raises ClusterError at once if it does so where no proxy reaches it."""
+        from crosswind.clusters.proxies.socket_watch import bypasses, owners, sockets  # only for Linux
+
+        listeners = sockets.tcp(sockets.LISTENING, local_port=node.port)
+        if any(it.local[0] == node.host for it in listeners):
+            return True
+        # A listener on all addresses may be the same service of another cluster.
+        tree = dict.fromkeys(process_tree.family([node.pid] if node.pid and listeners else []), node.name)
+        own = owners.Owners(lambda: tree).find([it.inode for it in listeners])
+        hosts = {it.local[0] for it in listeners if it.inode in own}
+        if hosts and hosts.isdisjoint(bypasses.WILDCARDS):
+            raise ClusterError(
+                f"roles.{node.role}.run: it listens only on {min(hosts)}, where no proxy can stand in front of it;"
+                " make it listen on $HOST:$PORT, as with --host $HOST --port $PORT"
+            )
+        return bool(hosts)
 
 
 def _expect_free(key: str, port: int) -> None:

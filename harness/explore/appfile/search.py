@@ -23,8 +23,8 @@ from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
 from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App
-from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.result import BLIND_SPOTS
+from crosswind.reports.account import Account
+from crosswind.reports.exploration.judgement import RECORDINGS
 from crosswind.reports.secrets import learn_settings
 
 # How long the stores must stay the same after a recorded request, without workers and with them. A worker
@@ -151,9 +151,7 @@ class _Session:
         )
         statuses = {status for _, status in recording.unchanged}
         if code:
-            problem = (
-                f"it exited with {code}, so the recording may lack requests; make it pass without faults"
-            )
+            problem = f"the recorded command exited with {code}; make it pass without faults"
         elif not recording.seen:
             problem = (
                 "no request arrived; send them to $URL, and put single quotes around it on the command line"
@@ -167,7 +165,7 @@ class _Session:
                 problem += (
                     ". If the application checks the host or the origin, give it $URL as its own address"
                 )
-            account.leave_out(BLIND_SPOTS, "the recording", problem, Effect.UNKNOWN)
+            account.leave_out(RECORDINGS, "the recording", problem)
         chooser = Chooser(recording, app, stores, rules, quiet_s, account)
         cases = chooser.cases(self._names)
         for it in account:

@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from crosswind.harness.cli import main
 from crosswind.harness.explore.appfile.file import read
 from tests.harness.explore.appfile.test_file import runs
 from tests.harness.explore.appfile.test_recorder import NOTES
@@ -37,7 +38,7 @@ def run(line, folder):
 
 @pytest.fixture
 def example(tmp_path):
-    assert run("crosswind new app.toml", tmp_path)[0] == 0
+    assert main(["new", str(tmp_path / "app.toml")]) == 0
     return tmp_path
 
 
@@ -77,9 +78,15 @@ def test_the_guide_leads_to_a_finding(tmp_path):
     edit(tmp_path, "# Put your own", re.search(r"^known = .*", GUIDE, re.MULTILINE)[0] + "\n#")
     code, said = run(first, tmp_path)
     assert code == 0 and "Known:" in said, said
-    edit(tmp_path, 'FIXED = "no"', 'FIXED = "yes"')
-    code, said = run(first, tmp_path)
-    assert code == 0 and "Known:" not in said, said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("host", "code", "said"), [("", 0, "no finding"), ("127.0.0.1", 64, "$HOST:$PORT")])
+def test_the_fixed_example_passes_on_all_addresses_but_not_on_localhost(host, code, said, example):
+    edit(example, "18000", "18037" if host else "18038")  # other tests use the usual port at the same time
+    edit(example, 'FIXED = "no"', f'FIXED = "yes", HOST = "{host}"')
+    ended, output = run("crosswind explore app.toml pay --faults=lose-reply", example)
+    assert ended == code and said in output, output
 
 
 def start(line, folder):
@@ -91,9 +98,9 @@ def start(line, folder):
 @pytest.mark.parametrize(
     ("script", "code", "said"),
     [
-        ("true", 3, "no request arrived"),
-        ("'curl -s $URL/'", 3, "no request changed the stores"),
-        ("'curl -sX POST $URL/pay/1; exit 5'", 2, "it exited with 5"),
+        ("true", 3, "vacuous: no request arrived"),
+        pytest.param("'curl -s $URL/'", 3, "vacuous: no request changed the stores", marks=pytest.mark.long),
+        ("'curl -sX POST $URL/pay/1; exit 5'", 2, "unknown: the recorded command exited with 5"),
     ],
 )
 def test_a_recording_that_shows_nothing_is_not_green(script, code, said, example):
@@ -145,7 +152,7 @@ def test_a_service_that_calls_another_database_is_refused(example):
 def test_clicks_in_a_browser_find_a_lost_update(is_fixed, tmp_path):
     (tmp_path / "app.toml").write_text(NOTES)
     pair, clicks = "POST /notes/*/star+POST /notes/*/rename", "tests.harness.explore.appfile.clicks"
-    line = f"FIXED={'yes' if is_fixed else 'no'} crosswind explore app.toml '{pair}' -- python -m {clicks}"
+    line = f"FIXED={'yes' if is_fixed else 'no'} crosswind explore app.toml '{pair}' -x -- python -m {clicks}"
     code, said = run(line, tmp_path)
     assert (code, "serial:" in said and "starred" in said) == (int(not is_fixed), not is_fixed), said
     stored = "".join(it.read_text() for it in tmp_path.glob("reports/**/*.*"))
@@ -168,6 +175,6 @@ def test_commands_start_from_a_dump_and_from_the_same_files(store, client, tmp_p
         roles.db = {{ store = "{store}", database = "shop", dump = "dump.sql" }}
         commands.sell = "{client} < ../sell.sql; echo more >> jar; test $(wc -l < jar) -le 3"
     """)
-    code, said = run("crosswind explore app/app.toml sell+sell", tmp_path)
+    code, said = run("crosswind explore app/app.toml sell --faults=lose-request", tmp_path)
     assert code == 0 and re.search(r"changes \S*stock", said), said
     assert (folder / "jar").read_text() == "mine\n"

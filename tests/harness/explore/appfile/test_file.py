@@ -22,6 +22,7 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
     [
         ("", "", "roles: missing"),
         ("roles.db = postgres", "", "line 1, column 12); write key"),
+        ("roles.db = “postgres”", "", "the character U+201C"),
         (GOOD + DB, "", "give each key once"),
         (GOOD + 'prepere = "x"', "", "prepere: no such key; there are: roles,"),
         (GOOD.replace('"postgres"', '"Postgresql"'), "", "did you mean postgres?"),
