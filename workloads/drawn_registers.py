@@ -18,8 +18,9 @@ WEIGHTS = {"read": 35, "write": 25, "cas": 40}
 EXPECTS_LATEST = 0.85
 # The share of those on an empty register that expect a value, if the run asks for such.
 EXPECTS_A_VALUE = 0.5
-# The share of deletes among the operations on a register that has any.
-DELETES = 0.06
+# The share of deletes on every other register. The others have none, since a delete with an unknown outcome would
+# excuse a lost value.
+DELETES = 0.08
 
 
 @dataclass(slots=True)
@@ -64,18 +65,9 @@ class DrawnRegisters:
         """write [key, value]; read [key, null]; cas [key, [expected, new]]; delete [key, null]."""
         key = rng.choice(self.keys.live)
         f = "read" if reads_only else self._weighted[int(rng.random() * len(self._weighted))]
-        if deletes and not reads_only and self._draws_delete(key, rng):
+        if deletes and not reads_only and self.keys.number(key) % 2 and rng.random() < DELETES:
             f = "delete"
         return self.draw_for(key, f, rng)
-
-    def _draws_delete(self, key: str, rng: Random) -> bool:
-        """Decide whether the next operation on a register is a delete.
-
-        Registers take turns. One is never deleted, since a delete with an unknown outcome would excuse a lost value.
-        The next is deleted now and then, and written again. The third also ends with a delete, so that later reads
-        find out whether it stays deleted."""
-        turn = self.keys.number(key) % 3
-        return (turn == 2 and self.keys.is_last_use(key)) or (turn > 0 and rng.random() < DELETES)
 
     def draw_for(self, key: str, f: str, rng: Random) -> tuple[str, Value]:
         """Draw the values of one operation on a live register."""

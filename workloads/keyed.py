@@ -34,9 +34,11 @@ class KeySpace:
     def number(self, key: str) -> int:
         return int(key.removeprefix(self._prefix))
 
-    def is_last_use(self, key: str) -> bool:
-        """Return whether the next use of a live key retires it."""
-        return self._uses[key] + 1 == self._most_uses
+    def aside(self) -> str:
+        """Return a new key that counts as written, and is never live."""
+        self.written.add(key := f"{self._prefix}{self._next}")
+        self._next += 1
+        return key
 
     def use(self, key: str) -> None:
         """Count a use of a live key."""

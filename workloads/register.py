@@ -10,6 +10,7 @@ from typing import Any
 from crosswind.checkers.runs.refused_cas import NOT_REPLACED
 from crosswind.system.interface import Fail
 from crosswind.workloads.answers import one, wrong_shape
+from crosswind.workloads.deleted_keys import DeletedKeys
 from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.drawn_registers import DrawnRegisters
 from crosswind.workloads.keyed import Keyed
@@ -42,6 +43,7 @@ class Registers(Keyed, Deleting):
         self._answers = count(1)
         self._registers = DrawnRegisters("r", lambda rng: next(values), keys, without)
         self.keys = self._registers.keys
+        self._deleted = DeletedKeys(self.keys, lambda rng: next(values))
         self._value_bytes = 0
         self._spares = count(SPARE_KEYS)
 
@@ -56,6 +58,8 @@ class Registers(Keyed, Deleting):
         return tuple(f for f in ("write", "read", "cas") if f not in self._without)
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
+        if self.deletes and (operation := self._deleted.draw(rng, reads_only=reads_only)):
+            return operation
         return self._registers.draw(rng, reads_only=reads_only, deletes=self.deletes)
 
     def write_of(self, key: str, rng: Random) -> tuple[str, Value]:
@@ -85,10 +89,12 @@ class Registers(Keyed, Deleting):
             return [key, what]
         if f == "write":
             await client.write(key, self._sent(what))
+            self._deleted.acknowledged(f, key)
             self._note(client, key, what)
             return value
         if f == "delete":
             await client.delete(key)
+            self._deleted.acknowledged(f, key)
             self._note(client, key, None)
             return value
         replaced = await self._cas(client, key, *what)

@@ -1,0 +1,49 @@
+"""Keys that are written once, deleted some time later, and then only read.
+
+A replica that misses the delete of a busy key is mended by the next write. These keys get none. And since a replica
+may answer only while it leads, they are read all through the run, and not only at its end.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from random import Random
+
+from crosswind.workloads.keyed import KeySpace
+from crosswind.workloads.workload import Operation, Value
+
+# The shares of all operations that write or delete such a key, and that read a deleted one.
+CHANGES, READS = 0.04, 0.06
+# Up to so many keys wait for their delete, so that snapshots have them by then. So many deleted ones are read.
+WAITING, REMEMBERED = 16, 64
+
+
+class DeletedKeys:
+    """make: returns a new value"""
+
+    def __init__(self, keys: KeySpace, make: Callable[[Random], Value]) -> None:
+        self._keys, self._make = keys, make
+        self._waiting: deque[str] = deque()
+        self._deleted: deque[str] = deque(maxlen=REMEMBERED)
+        self._drawn: deque[str] = deque(maxlen=REMEMBERED)  # their write may still be answered
+
+    def draw(self, rng: Random, *, reads_only: bool) -> Operation | None:
+        """Return an operation on one of these keys; None if it is the turn of a busy key."""
+        share = rng.random()
+        if share < READS and self._deleted:
+            return "read", [rng.choice(self._deleted), None]
+        if reads_only or not READS <= share < READS + CHANGES:
+            return None
+        if len(self._waiting) > rng.randrange(WAITING):
+            return "delete", [self._waiting[0], None]
+        self._drawn.append(key := self._keys.aside())
+        return "write", [key, self._make(rng)]
+
+    def acknowledged(self, f: str, key: str) -> None:
+        """Note a write or a delete of any key."""
+        if f == "write" and key in self._drawn:
+            self._waiting.append(key)
+        elif f == "delete" and key in self._waiting:
+            self._waiting.remove(key)
+            self._deleted.append(key)
