@@ -22,27 +22,28 @@ from benchmarks.raft_store.store import BUG, PROGRAM
 from benchmarks.recall import SEEDS, hunt_until
 from benchmarks.recall_bugs import InstallError
 from crosswind.checkers.cli import duration_s
+from crosswind.checkers.verdict import Validity
 from crosswind.reports.hunt.journal import HUNTS, Outcome, read
-from crosswind.reports.stored.record import LATEST, RecordError
+from crosswind.reports.stored.record import LATEST, RecordError, load
+from crosswind.reports.words import OUTCOME
 
 HERE = Path(__file__).parent
 SYSTEM = f"--system={HERE / 'store.py'}"
 CORRECT = "correct"
 # {bug: the flags of a run that is aimed at it}
 DIRECTED = {
-    "restore-merges": "--workload=register+set --nemesis=partition",
+    "restore-merges": "--workload=register --nemesis=partition",
     "late-snapshot": "--workload=append --nemesis=kill",
-    "unverified-reads": "--workload=register --nemesis=pause",
+    "unverified-reads": "--workload=register --nemesis=pause --keys=1 --rate=60 --concurrency=60",
     "no-barrier": "--workload=register --nemesis=kill",
     "lost-is-refused": "--workload=append --nemesis=partition",
     "forwards-twice": "--workload=append --nemesis=reset",
     "no-sync": "--workload=set --nemesis=power-off",
-    "wall-clock-lease": "--workload=register --nemesis=clock,partition",
-    "seeds-again": "--workload=register --nemesis=wipe",
-    "replays-removal": "--workload=register --nemesis=membership",
+    "wall-clock-lease": "--workload=register --nemesis=partition-during-clock@same",
+    "seeds-again": "--workload=register --nemesis=wipe:node-1",
+    "replays-removal": "--workload=register --nemesis=membership --rate=20",
 }
-DIRECTED_FLAGS = ("--back-to-back", "--rate=300", "--time-limit=25", "--fail-fast")
-ENDINGS = {0: "passed", 1: "failed", 2: "unknown", 3: "vacuous"}
+DIRECTED_FLAGS = ("--back-to-back", "--time-limit=25", "--fail-fast")
 
 
 def build() -> None:
@@ -74,30 +75,34 @@ def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
         return next((it for it in outcomes() if it.ending == "no"), None)
 
     flags = [SYSTEM, "--include=wipe", f"--time-limit={limit_s:g}", f"--seed={seed}"]
-    code, load = hunt_until(flags, env, folder, lambda: first_failed() is not None)
+    code, busy = hunt_until(flags, env, folder, lambda: first_failed() is not None)
     failed, runs = first_failed(), outcomes()
     if failed and failed.failure:
         runs, result = runs[: runs.index(failed) + 1], f"`{failed.failure.name}`"
     else:
         result = "nothing" if code == 0 else f"nothing, exit code {code}"
     seconds = max((it.at_s for it in runs), default=0)
-    row = [bug, seed, result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{load:.1f}"]
+    row = [bug, seed, result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{busy:.1f}"]
     return (code == 0 if bug == CORRECT else failed is not None), row
 
 
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
     """Return whether the run for a bug fails with it and passes without it, and its row."""
-    codes, cells = [], []
+    verdicts, cells = [], []
     for store in (bug, CORRECT):
         folder, env = _prepare(f"{bug}-s{seed}-directed-{store}", store)
+        (folder / "pytest.ini").write_text("[pytest]\ncrosswind_rate = 300\n")  # it also keeps the run here
         flags = [SYSTEM, *DIRECTED_FLAGS, *DIRECTED[bug].split(), f"--seed={seed}"]
         began_s = time.monotonic()
         with (folder / "output.log").open("wb") as log:
             command = [sys.executable, "-m", "crosswind.harness.cli", "run", *flags]
-            code = subprocess.call(command, cwd=folder, env=env, stdout=log, stderr=log)
-        codes.append(code)
-        cells.append(f"{ENDINGS.get(code, f'exit code {code}')} in {time.monotonic() - began_s:.0f} s")
-    return codes == [1, 0], [bug, seed, f"`{DIRECTED[bug]}`", *cells]
+            subprocess.call(command, cwd=folder, env=env, stdout=log, stderr=log)
+        try:
+            verdicts.append(load(folder / "reports" / "runs" / LATEST).validity)
+        except RecordError:
+            raise InstallError(f"no run was made; see {folder / 'output.log'}") from None
+        cells.append(f"{OUTCOME[verdicts[-1]]} in {time.monotonic() - began_s:.0f} s")
+    return verdicts == [Validity.NO, Validity.YES], [bug, seed, f"`{DIRECTED[bug]}`", *cells]
 
 
 def _print(row: list[object]) -> None:

@@ -36,8 +36,8 @@ const (
 	// https://github.com/vesoft-inc/nebula/issues/2723
 	wallClockLease = "wall-clock-lease"
 
-	// The first node founds a cluster of its own whenever it has no state, and then adds the others.
-	// https://github.com/seaweedfs/seaweedfs/pull/10883
+	// The first node founds a cluster of its own whenever it has no state, and the others join it only once.
+	// https://github.com/rancher/k3k/issues/836
 	seedsAgain = "seeds-again"
 
 	// A node stops when it applies a list of members without it, even an old one from before it was added again.

@@ -2,7 +2,9 @@
 package main
 
 import (
+	"errors"
 	"flag"
+	"fmt"
 	"log"
 	"net"
 	"net/http"
@@ -64,45 +66,52 @@ func (n *node) start(listen string, all []raft.Server, joins bool) {
 	must(err)
 	snapshots, err := raft.NewFileSnapshotStore(".", 2, os.Stderr)
 	must(err)
-	directory, err := os.Open(".") // neither of the two syncs its own name
-	must(err)
-	must(directory.Sync())
+	syncDirectory() // neither of the two syncs its own name
 	advertised, err := net.ResolveTCPAddr("tcp", string(n.peers[config.LocalID].Address))
 	must(err)
-	transport, err := raft.NewTCPTransport(listen, advertised, 3, requestTimeout, os.Stderr)
-	must(err)
-
 	hasState, err := raft.HasExistingState(store, store, snapshots)
 	must(err)
 	founders, isNew := all, !hasState && !joins
+
+	var transport *raft.NetworkTransport
 	if bug == seedsAgain {
-		founders, isNew = all[:1], isNew && all[0].ID == config.LocalID
+		listener, err := net.Listen("tcp", listen)
+		must(err)
+		layer := &clusterLayer{Listener: listener, advertised: advertised}
+		if isNew && all[0].ID == config.LocalID {
+			founders = all[:1]
+			layer.found()
+		} else if isNew {
+			isNew = false
+			go n.askToJoin(all[0].ID)
+		}
+		transport = raft.NewNetworkTransport(layer, 3, requestTimeout, os.Stderr)
+	} else {
+		transport, err = raft.NewTCPTransport(listen, advertised, 3, requestTimeout, os.Stderr)
+		must(err)
 	}
 	if isNew {
 		must(raft.BootstrapCluster(config, store, store, snapshots, transport, raft.Configuration{Servers: founders}))
 	}
-	seeds := isNew && len(founders) < len(all)
-	if seeds { // a sole voter need not wait for a leader
-		config.HeartbeatTimeout, config.LeaderLeaseTimeout = 5*time.Millisecond, 5*time.Millisecond
-	}
 	n.raft, err = raft.NewRaft(config, n.machine, store, store, snapshots, transport)
 	must(err)
-	if seeds {
-		go n.seed(all[1:])
+}
+
+func (n *node) askToJoin(founder raft.ServerID) {
+	request := fmt.Sprintf(`{"op": "promote", "key": %q}`, n.machine.self)
+	for ; ; time.Sleep(electionTimeout / 3) {
+		if reply, err := peerClient.Post("http://"+n.peers[founder].http, "", strings.NewReader(request)); err == nil {
+			if reply.Body.Close(); reply.StatusCode == http.StatusOK {
+				return
+			}
+		}
 	}
 }
 
-// seed adds the other nodes to a cluster of one.
-func (n *node) seed(others []raft.Server) {
-	<-n.raft.LeaderCh()
-	config := n.raft.ReloadableConfig()
-	config.HeartbeatTimeout = electionTimeout
-	must(n.raft.ReloadConfig(config))
-	for _, other := range others {
-		for n.raft.AddVoter(other.ID, other.Address, 0, requestTimeout).Error() != nil {
-			time.Sleep(electionTimeout)
-		}
-	}
+func syncDirectory() {
+	directory, err := os.Open(".")
+	must(err)
+	must(errors.Join(directory.Sync(), directory.Close()))
 }
 
 func must(err error) {
