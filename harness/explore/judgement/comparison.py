@@ -144,6 +144,9 @@ class Comparison:
         table, wanted = difference.table, difference.wanted
         if is_surplus and (_LOGS.search(table) or (in_race and _is_transition(fact))):
             return "but a log may have a row for each attempt"
+        is_of_old = difference.paths and all(it.startswith("old") for it in difference.paths)
+        if in_race and is_of_old and fact.kind == "insert" and _is_transition(fact):
+            return "but both have only recorded the same change"
         if is_surplus and not wanted and any(_GIVEN_UP.fullmatch(leaf or "") for _, leaf in fact.values):
             return "but it is marked as failed"
         paths = difference.paths or [path for path, _ in fact.values if fact.kind == "update" and not wanted]

@@ -143,6 +143,10 @@ def test_a_doubled_change_of_status_is_excused_only_in_a_race():
     flip = new("flips", old_status="up", new_status="paused")
     assert not differs([ORDER, flip], [ORDER, flip, flip], in_race=True)
     assert differs([ORDER, flip], [ORDER, flip, flip])
+    again = new("flips", old_status="paused", new_status="paused")
+    assert not differs([ORDER, flip, again], [ORDER, flip, flip], in_race=True)
+    first, second = (new("ledger", old_total=it, new_total=it + 1) for it in (0, 1))
+    assert differs([ORDER, first, second], [ORDER, first, first], in_race=True)
 
 
 def test_a_token_that_works_once_is_no_balance_of_tokens():
