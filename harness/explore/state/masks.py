@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 import time
 from collections import Counter, defaultdict
@@ -53,10 +54,13 @@ class Masks:
     def __init__(self) -> None:
         self._levels: dict[tuple[str, str], int] = {}
         self._numbered: set[str] = set()  # tables with JSON whose names are ids
+        self._chosen: set[str] = set()  # times that are compared exactly
         self._now = time.time()
 
     def learn(self, states: Sequence[State]) -> None:
         """Mask as little as makes the values of these states equal. A missing row or a NULL is never masked."""
+        if len(states) > 1:
+            self._chosen |= set.intersection(*map(self._whole_minutes, states))
         paths = [{(it.table, path) for it in self.view(state) for path, _ in it.values} for state in states]
         for table, path in set().union(*paths):
             if _NUMBER.search(path) and not all((table, path) in some for some in paths):
@@ -95,9 +99,11 @@ class Masks:
         return Fact(table, "update" if others else "touch", change.key, values, change)
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
-        """Tell whether a time was replaced by the present, or by another of the same day."""
+        """Tell whether a time has moved on to the present, or within its day."""
         before, after = TIME.fullmatch(old or ""), TIME.fullmatch(new or "")
-        return bool(before and after and self._day(after) in ("<time>", self._day(before)))
+        if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
+            return False
+        return self._day(after) in ("<time>", self._day(before))
 
     def _masked(self, table: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
         masked = []
@@ -117,14 +123,29 @@ class Masks:
 
     def _day(self, found: re.Match[str]) -> str:
         """Return a time as days from now. Runs within one second would not show that it varies."""
-        try:
-            at = datetime.fromtimestamp(int(found["epoch"]), UTC) if found["epoch"] else None
-            at = at or datetime.fromisoformat(found[0])
-        except ValueError:
+        if found[0] in self._chosen or (at := _seconds(found)) is None:
             return found[0]
         # The days part at 17 hours from now, since few things last that long.
-        days = int((at.replace(tzinfo=at.tzinfo or UTC).timestamp() - self._now) / _DAY_S + 0.3 + 1e7) - 10**7
+        days = math.floor((at - self._now) / _DAY_S + 0.3)
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
+
+    def _whole_minutes(self, state: State) -> set[str]:
+        """Return the times that were chosen, as that of an appointment is. A rounded present is none of them."""
+        times = (it for change in state for _, leaf in leaves(change.new) for it in TIME.finditer(leaf or ""))
+        return {
+            it[0]
+            for it in times
+            if ":" in it[0] and (at := _seconds(it)) and at % 60 == 0 and not -_DAY_S < at - self._now < 3600
+        }
+
+
+def _seconds(found: re.Match[str]) -> float | None:
+    try:
+        at = datetime.fromtimestamp(int(found["epoch"]), UTC) if found["epoch"] else None
+        at = at or datetime.fromisoformat(found[0])
+    except ValueError:
+        return None
+    return at.replace(tzinfo=at.tzinfo or UTC).timestamp()
 
 
 def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:

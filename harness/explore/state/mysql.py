@@ -115,7 +115,7 @@ class Server:
         try:
             self._driver = library("pymysql")
         except ModuleNotFoundError:
-            raise StoreError("MySQL needs a driver: pip install 'crosswind[mysql]'") from None
+            raise StoreError("MySQL needs a driver: pip install 'PyMySQL[rsa]'") from None
         self._store, self._prefix, self._remarks = store, prefix, remarks
         self._connection: Any = None
         self._tables: dict[str, _Table] = {}

@@ -48,7 +48,8 @@ _SESSION = _SPELLING | {
     "default_transaction_isolation": "read committed",
     "synchronous_commit": "local",
     "statement_timeout": "0",
-    "lock_timeout": "200ms",  # less than deadlock_timeout, so that we give way before the application must
+    "deadlock_timeout": "100ms",  # autovacuum then gives way to us, and we to the application
+    "lock_timeout": "200ms",
     "session_replication_role": "replica",  # turns off the application's triggers and foreign keys
 }
 _INSTALL = f"""

@@ -33,7 +33,7 @@ for _, key in ipairs(KEYS) do
 end
 return found"""
 _BATCH = 1000
-# A reset gives a key its time to live again if less than this is left, so that it does not expire within a trial.
+# So that no key expires within a trial, a reset renews one with less than this left, once a tenth of its time is over.
 _RENEW_S = 600
 
 _Place = tuple[int, bytes]  # the database and the key
@@ -57,7 +57,7 @@ class Keys:
         self._delta: Delta = {}
         self._databases, self._swaps = {0}, b""
         self._streams: set[_Place] = set()  # the server does not tell when a group of consumers changes
-        self._deadlines: dict[_Place, float] = {}
+        self._deadlines: dict[_Place, float] = {}  # when each key that expires is to be renewed
         self._touched: set[_Place] = set()  # since the last reset
         self._first: dict[_Key, _Key] = {}  # with the time to live that a value had when it was first seen
         self.delta()
@@ -121,7 +121,9 @@ class Keys:
                     new = self._now[place] = self._first.setdefault(new, new) if new.expires else new
                     add(self._delta, [(("", new), 1)])
                     if new.expires:
-                        self._deadlines[place] = time.monotonic() + ttl_ms / 1000
+                        self._deadlines[place] = (
+                            time.monotonic() + ttl_ms / 1000 - min(_RENEW_S, 0.9 * new.ttl_ms / 1000)
+                        )
                     if kind == "stream":
                         self._streams.add(place)
 
@@ -130,10 +132,10 @@ class Keys:
 
     def _restore(self, wanted: Delta) -> None:
         self._refresh()
-        soon, needed = time.monotonic() + _RENEW_S, minus(wanted, self._delta)
+        now, needed = time.monotonic(), minus(wanted, self._delta)
         # A key whose value is right may still have got another time to live.
         renewed = {
-            place for place, deadline in self._deadlines.items() if deadline < soon or place in self._touched
+            place for place, deadline in self._deadlines.items() if deadline < now or place in self._touched
         }
         keys: dict[_Place, _Key | None] = {it: self._now[it] for it in renewed}
         for (_, key), count in sorted(needed.items(), key=lambda it: it[1]):

@@ -58,6 +58,16 @@ def test_runs_with_other_numbers_of_rows_mask_nothing():
     assert masks.listed() == []
 
 
+def test_a_time_that_was_chosen_counts_to_the_minute():
+    def moved(to):
+        return (Change("visits", "1", {"at": "2999-05-01 09:00:00+00"}, {"at": f"2999-05-01 {to}:00+00"}),)
+
+    masks = Masks()
+    masks.learn([moved("10:00")] * 2)
+    assert [it.kind for it in masks.view(moved("10:00"))] == ["update"]
+    assert said(masks, moved("11:00"), moved("10:00")) == ["`visits` differs in `at`"]
+
+
 def test_a_touch_only_renews_times():
     old = {"id": "1", "seen": at(days=-9), "paid": None, "until": at(days=3), "n": "1"}
 
@@ -66,7 +76,7 @@ def test_a_touch_only_renews_times():
         return it
 
     assert fact(seen=at()).kind == "touch"
-    assert {fact(paid=at()).kind, fact(until=at(days=33)).kind} == {"update"}
+    assert {fact(paid=at()).kind, fact(until=at(days=33)).kind, fact(until=at()).kind} == {"update"}
     assert fact(seen=at(), n="2") == fact(n="2")
     assert show(fact(n="2")) == "update id=1, n=2 (was 1)"
 
