@@ -17,7 +17,7 @@ from crosswind.nemesis.bursts import (
     draw_pick,
     steps,
 )
-from crosswind.nemesis.does import UNDECLARED, Does
+from crosswind.nemesis.does import UNDECLARED, About, Does
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Choices, Evidence, Setting, Step
@@ -32,6 +32,7 @@ class BaseNemesis:
     """
 
     name: str
+    about = About()
     does: Does = UNDECLARED
     needs: frozenset[str] = frozenset()
     target_needs: Mapping[str, frozenset[str]] = {}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Set
 from dataclasses import KW_ONLY, dataclass
-from typing import Literal
+from typing import Literal, NamedTuple
 
 Harm = Literal[
     "processes",  # it pauses or ends them
@@ -59,3 +59,10 @@ def declared(fault: object) -> Does:
     """Return what a fault does. One that was written for an earlier release, or by a user, need not say it."""
     does = getattr(fault, "does", None)
     return does if isinstance(does, Does) else UNDECLARED
+
+
+class About(NamedTuple):
+    """What the docs say of a fault: what it does, and what proves that it took effect."""
+
+    does: str = ""
+    proof: str = ""

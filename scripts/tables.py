@@ -9,14 +9,23 @@ import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from importlib import import_module
+from typing import Protocol, runtime_checkable
 
 import crosswind
 from crosswind.harness.cli import COMMANDS
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.does import About
 
 MARKER = re.compile(r"^(<!-- table: (\w+)(?: of (\S+))? -->\n)(?:\|.*\n)*", re.MULTILINE)
+# The help lists all faults or workloads, which have tables of their own.
+_LIST = re.compile(r"(?<=, )(?:[a-z-]+, ){9,}[a-z-]+")
 # The line of a docstring that explains arguments, as in "only, skip: a text".
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +(.*(?:\n +\S.*)*)", re.MULTILINE)
+
+
+@runtime_checkable
+class _Described(Protocol):
+    about: About
 
 
 def refreshed(page: str) -> str:
@@ -40,7 +49,7 @@ def flags(name: str) -> Iterator[Sequence[str]]:
         if action.option_strings and action.help != argparse.SUPPRESS:
             flag = next(it for it in action.option_strings if it.startswith("--"))
             takes = f" {action.metavar}" if action.metavar else ""
-            yield f"`{flag}{takes}`", (action.help or "").replace("%%", "%")
+            yield f"`{flag}{takes}`", _LIST.sub("…", (action.help or "").replace("%%", "%"))
 
 
 def arguments(name: str) -> Iterator[Sequence[str]]:
@@ -73,16 +82,13 @@ def attributes(_: str) -> Iterator[Sequence[str]]:
 
 
 def faults(package: str) -> Iterator[Sequence[str]]:
-    """Yield the faults of a package of nemesis/. The first paragraph of a class says what it does, and its proof."""
+    """Yield the faults of a package of nemesis/, as each declares itself. Raises ValueError if one does not."""
     yield "fault", "what it does", "proof"
-    for name, kind in NEMESES.items():
-        if kind.__module__.startswith(f"crosswind.nemesis.{package}."):
-            does, has_proof, proof = (kind.__doc__ or "").split("\n\n")[0].partition("Proof:")
-            if not has_proof:
-                raise ValueError(
-                    f"the docstring of {kind.__name__} must end its first paragraph with 'Proof: …'"
-                )
-            yield f"`{name}`", does, proof
+    for name, fault in NEMESES.items():
+        if type(fault).__module__.startswith(f"crosswind.nemesis.{package}."):
+            if not isinstance(fault, _Described) or not all(fault.about):
+                raise ValueError(f"the fault {name} needs `about = About(what it does, its proof)`")
+            yield f"`{name}`", *fault.about
 
 
 TABLES: dict[str, Callable[[str], Iterable[Sequence[str]]]] = {

@@ -15,7 +15,7 @@ from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import bursts, choose, draw_pick, steps
 from crosswind.nemesis.disk import lasting_rot
 from crosswind.nemesis.disk.lasting_rot import CanDamage, Damage
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Setting, Step
@@ -27,6 +27,11 @@ WEIGHTS = {"one": 2, "leader": 1}
 
 class BitRot(BaseNemesis):
     name = "bit-rot"
+    about = About(
+        "flips a bit in a node's files or cuts one short. The node may refuse to start, but no answer may"
+        " be wrong",
+        "the node has read the damage, or refused to start",
+    )
     does = Does({"data", "processes"}, restarts=True, outage=True, also_alone=True, opt_in=True)
     needs = frozenset({"kill", "disk-files"})
     aimable = True

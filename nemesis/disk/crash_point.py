@@ -20,7 +20,7 @@ from crosswind.nemesis.disk.crash_points.choice import ERROR, HARMS, KILL, POWER
 from crosswind.nemesis.disk.crash_points.crash import NOWHERE, Crash, look
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START, LOAD, PHASES, Row
 from crosswind.nemesis.disk.power_off import TORN
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import (
@@ -42,6 +42,13 @@ TOGETHER = 0.8
 DOWN_S, LONGEST_S = 0.05, 5.0
 _OPEN = {"phase": LOAD, "point": "", "nodes": "", "harm": "", "torn": False}
 _DOES = Does({"processes", "unsynced", "disks"}, restarts=True, at_points=True)
+_ABOUT = {
+    "": "holds nodes at a disk call, the least tried first, and does one of the next four there",
+    KILL: "kills nodes at a disk call",
+    POWER: "cuts their power there",
+    STALL: "lets the disk stand still there",
+    ERROR: "fails that call with EIO",
+}
 # {harm: (the fault of which it is a well-timed one, its weight)}. A power loss loses most, and so finds soonest.
 _IN_HUNTS = {
     "": ("", 3),
@@ -62,6 +69,7 @@ class CrashPoint(BaseNemesis):
 
     def __init__(self, harm: str = "") -> None:
         self.name = f"crash-point-{harm}" if harm else "crash-point"
+        self.about = About(_ABOUT[harm], "the disk stood at the call")
         counts_as, weight = _IN_HUNTS[harm]
         self.does = replace(_DOES, mixes=not harm, counts_as=counts_as, hunt_weight=weight)
         self._harms = (harm,) if harm else tuple(HARMS)

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, ended, incomplete, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanHarmDisks, CanHarmFiles, Evidence, Facts, Range, Setting, Step
@@ -35,6 +35,10 @@ Inject = Callable[[_HasDisks, Step, str], Awaitable[tuple[Facts, list[str], str]
 
 class Disk(BaseNemesis):
     name = "disk"
+    about = About(
+        "makes one node's disk slow, full, or fail with I/O errors, and then starts the node again",
+        "slow or refused requests",
+    )
     does = Does({"disks", "data", "processes"}, restarts=True, also_alone=True, hunt_weight=2.5)
     needs = frozenset({"disk", "kill"})
     aimable = True

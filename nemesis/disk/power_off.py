@@ -10,7 +10,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.nemesis import CanLosePower, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.kill import GAP_S, LENGTHS, SINGLE
 from crosswind.nemesis.process.outages import start_again, take_down
@@ -24,6 +24,10 @@ ZEROS = 0.125
 
 class PowerOff(BaseNemesis):
     name = "power-off"
+    about = About(
+        "cuts the power of one node, a majority or all. They lose what they have not synced, or a part of it",
+        "the processes are gone; the lost bytes are counted",
+    )
     does = Does({"processes", "unsynced"}, restarts=True, outage=True, hunt_weight=6)
     needs = frozenset({"kill", "power"})
     aimable = True

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, doubted, ended, incomplete, no_target, not_gone, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanKill, CanTellElections, Evidence, Facts, Step
@@ -35,6 +35,11 @@ class _Down:
 
 class BareMajority(BaseNemesis):
     name = "bare-majority"
+    about = About(
+        "kills all nodes while a deposed leader is alone with its last entries. A bare majority must then"
+        " serve alone",
+        "all processes gone, and a majority back",
+    )
     does = Does({"links", "processes", "unsynced"}, restarts=True)
     needs = frozenset({"cut", "kill", "elections"})
     min_nodes = 3

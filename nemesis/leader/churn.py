@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length, bursts, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, count, doubted, shown
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTellElections, Evidence, Link, Range, Setting, Step
@@ -46,6 +46,7 @@ class _Churn:
 
 class Churn(BaseNemesis):
     name = "churn"
+    about = About("cuts each new leader off just after its election", "the leaders, and bytes held back")
     does = Does({"links"}, hunt_weight=4)
     needs = frozenset({"cut", "elections"})
     min_nodes = 3

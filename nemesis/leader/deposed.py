@@ -10,7 +10,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -51,6 +51,10 @@ class _Deposed:
 
 class Deposed(BaseNemesis):
     name = "deposed"
+    about = About(
+        "isolates the leader until another is elected, kills one of the two, and heals the network",
+        "bytes held back, another leader, and the restart",
+    )
     does = Does({"links", "processes", "unsynced"}, restarts=True)
     needs = frozenset({"cut", "kill", "elections"})
     min_nodes = 3

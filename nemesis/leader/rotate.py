@@ -16,7 +16,7 @@ from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, draw_pick, steps
 from crosswind.nemesis.disk.crash_point import DOWN_S, FIRST_S
 from crosswind.nemesis.disk.crash_points.crash import START_S
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, ended, incomplete, never_injected, no_target, not_gone
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import SERIES, CanCrashAtPoints, Evidence, Facts, Serves, Setting, Step
@@ -35,6 +35,11 @@ class _Rotation:
 
 class Rotate(BaseNemesis):
     name = "rotate"
+    about = About(
+        "lets three bare majorities serve one after another, so that one restarted node must remember "
+        "everything",
+        "at least two of them served",
+    )
     does = Does({"processes", "unsynced"}, restarts=True, hunt_weight=8)
     needs = frozenset({"kill", "elections", "points"})  # clusters with points can start a part of their nodes
     min_nodes = 3

@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, count, doubted, name, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanHold, CanTellElections, Evidence, Facts, Link, Range, Step
@@ -52,6 +52,10 @@ class _Held:
 
 class SlowAck(BaseNemesis):
     name = "slow-ack"
+    about = About(
+        "holds a leader's acknowledgements back past an election, and then delivers them",
+        "bytes held back, and who led meanwhile",
+    )
     does = Does({"links"})
     needs = frozenset({"hold", "cut", "elections"})
     min_nodes = 3

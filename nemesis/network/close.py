@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanClose, Evidence, Link, Range, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
@@ -21,6 +21,9 @@ _PROOF = ("closed_connections", "no request crossed the links; callers must dial
 
 class Close(BaseNemesis):
     name = "close"
+    about = About(
+        "ends a connection cleanly in place of 5–20 % of the requests and replies", "closed connections"
+    )
     does = Does({"connections"})
     needs = frozenset({"close"})
     aimable = True

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanDelayRequests, Evidence, Link, Range, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
@@ -20,6 +20,10 @@ _PROOF = ("delayed_requests", "no request was delayed on the links; callers must
 
 class DelayRequest(BaseNemesis):
     name = "delay-request"
+    about = About(
+        "delays 5–30 % of the requests by 10–200 ms, while other connections go on. That finds races",
+        "delayed requests",
+    )
     does = Does({"connections"})
     needs = frozenset({"delay-request"})
     aimable = True

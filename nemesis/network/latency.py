@@ -9,7 +9,7 @@ from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -51,6 +51,10 @@ class _Delay:
 
 class Latency(BaseNemesis):
     name = "latency"
+    about = About(
+        "adds 50–300 ms, with jitter, to the leader's links, one link, or all",
+        "a longer round trip, and delayed bytes",
+    )
     does = Does({"links"}, hunt_weight=2.5)
     needs = frozenset({"delay"})
     aimable = True

@@ -7,7 +7,7 @@ from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import bursts, choose, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanLoseReplies, Evidence, Link, Range, Setting, Step
 from crosswind.nemesis.network.calls import WEIGHTS, calls, counted
@@ -19,6 +19,11 @@ _PROOF = ("lost_replies", "no reply crossed the links; callers must dial node.ad
 
 class LoseReply(BaseNemesis):
     name = "lose-reply"
+    about = About(
+        "lets the server act, and resets the caller's connection in place of 10–40 % of the replies; with"
+        " the target `peers`, only between nodes",
+        "lost replies",
+    )
     does = Does({"connections"})
     needs = frozenset({"lose-reply"})
     aimable = True

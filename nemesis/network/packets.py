@@ -12,7 +12,7 @@ from random import Random
 from typing import Literal
 
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, count, never_injected, no_target, not_harmed
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanShape, Choices, Evidence, Facts, Link, Range, Setting, Step
@@ -61,6 +61,7 @@ class PacketNemesis:
     targets: tuple[str, ...] = (*WEIGHTS, "one")
     checkers: tuple[str, ...] = ()
     does: Does = field(default=Does({"links"}, hunt_weight=1.5), compare=False)  # TCP hides most of it
+    about: About = field(default=About(), compare=False)
     aimable = True
 
     @property
@@ -134,12 +135,31 @@ async def _select(cluster: CanShape, step: Step) -> _Harm:
 
 
 # TCP sends dropped packets again, and everything behind them is late.
-LOSS = PacketNemesis("loss", needed="lose", how="loss", counted="dropped", draws=(0.1, 0.5))
+LOSS = PacketNemesis(
+    "loss",
+    needed="lose",
+    how="loss",
+    counted="dropped",
+    draws=(0.1, 0.5),
+    about=About("drops 10–50 % of the packets", "dropped packets"),
+)
 DUPLICATE = PacketNemesis(
-    "duplicate", needed="duplicate", how="duplicate", counted="duplicated", draws=(0.1, 0.6)
+    "duplicate",
+    needed="duplicate",
+    how="duplicate",
+    counted="duplicated",
+    draws=(0.1, 0.6),
+    about=About("sends 10–60 % of the packets twice", "duplicated packets"),
 )
 # TCP takes reordered packets for lost, and slows down.
-REORDER = PacketNemesis("reorder", needed="reorder", how="reorder", counted="reordered", draws=(0.1, 0.6))
+REORDER = PacketNemesis(
+    "reorder",
+    needed="reorder",
+    how="reorder",
+    counted="reordered",
+    draws=(0.1, 0.6),
+    about=About("lets later packets overtake 10–60 % of the packets", "overtaken packets"),
+)
 # Flips a bit in packets: only a checksum keeps the wrong data out of the log.
 CORRUPT = PacketNemesis(
     "corrupt",
@@ -148,6 +168,14 @@ CORRUPT = PacketNemesis(
     counted="corrupted",
     draws=(0.1, 0.4),
     does=Does({"links"}, opt_in=True),
+    about=About("flips a bit in 10–40 % of the packets", "corrupted packets"),
 )
 # Limits the bandwidth of links: packets wait in a queue, heartbeats behind entries.
-RATE = PacketNemesis("rate", needed="rate", how="rate_bytes_s", counted="queued", draws=(4_000, 30_000))
+RATE = PacketNemesis(
+    "rate",
+    needed="rate",
+    how="rate_bytes_s",
+    counted="queued",
+    draws=(4_000, 30_000),
+    about=About("limits links to 4–30 kB a second", "packets that had to wait"),
+)

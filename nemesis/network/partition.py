@@ -14,7 +14,7 @@ from crosswind._polling import until
 from crosswind.nemesis import targets
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, leader_first, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -85,6 +85,7 @@ class _Cut:
 
 class Partition(BaseNemesis):
     name = "partition"
+    about = About("cuts links: both ways or one, silently or with refusals", "bytes held back")
     does = Does({"links"}, deposes=True, begins_with_leader=True, hunt_weight=10.5)
     needs = frozenset({"cut"})
     aimable = True

@@ -8,7 +8,7 @@ from random import Random
 from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import count, name, never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanReset, Evidence, Link, Range, Step
@@ -22,6 +22,11 @@ LOOK_AGAIN_S = 0.005
 
 class Reset(BaseNemesis):
     name = "reset"
+    about = About(
+        "resets open connections again and again: those of clients and between roles (`callers`), or also"
+        " within a role (`all`)",
+        "reset connections",
+    )
     does = Does({"connections"}, hunt_weight=2.5)
     needs = frozenset({"reset"})
     aimable = True

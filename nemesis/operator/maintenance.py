@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Window, bursts, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import never_injected
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Evidence, Facts, Range, Setting, Step, Text
@@ -44,6 +44,7 @@ class Maintenance(BaseNemesis):
     """
 
     name = "maintenance"
+    about = About("runs the actions that a system names, such as compacting", "the action succeeded")
     does = Does(set(), restarts=True, hunt_weight=5)
     needs = frozenset({"maintenance"})
     aimable = True

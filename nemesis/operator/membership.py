@@ -17,7 +17,7 @@ from crosswind._polling import until
 from crosswind.nemesis import targets
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import Length
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import (
     conclude,
     count,
@@ -57,6 +57,10 @@ class _Apart:
 
 class Membership(BaseNemesis):
     name = "membership"
+    about = About(
+        "removes a node from the cluster, deletes its files, and adds it as a new member",
+        "the lists of members before, during and after",
+    )
     does = Does({"members", "processes"}, restarts=True)
     needs = frozenset({"members"})
     aimable = True
@@ -104,6 +108,10 @@ class MembershipInPartition(Membership):
     """Cuts off the largest minority, with the leader, for the change. The target names the side of the node to go."""
 
     name = "membership-partition"
+    about = About(
+        "changes the members while the leader is cut off with a minority",
+        "bytes held back, the answer, and the lists of members",
+    )
     does = Does({"members", "processes", "links"}, restarts=True)
     needs = frozenset({"members", "cut"})
     aimable = False

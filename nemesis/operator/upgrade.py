@@ -14,7 +14,7 @@ from typing import Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import CALM_AT_END_S, FIRST_S, PICK, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, never_injected, not_replaced
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
@@ -54,6 +54,10 @@ class Upgrade(BaseNemesis):
     """What the plan is for: nodes: how many have versions; None: all. can_downgrade: as a class says it"""
 
     name = "upgrade"
+    about = About(
+        "moves one node after another to its next version",
+        "the node runs other code, or reports the new version",
+    )
     does = Does({"processes"}, restarts=True, outage=True, hunt_weight=9)
     needs = frozenset({"kill", "versions"})
     aimable = True

@@ -16,7 +16,7 @@ from typing import Protocol
 from crosswind._polling import until
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.disk.lasting_rot import KnowsDamage, candidates
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import ended
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanChangeMembers, Evidence, Facts, Step
@@ -43,6 +43,11 @@ class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
 
 class Wipe(BaseNemesis):
     name = "wipe"
+    about = About(
+        "kills a node, deletes its files, and starts it without telling it to join. It may refuse to "
+        "start, but no answer may be wrong",
+        "clients were served without it, and files were deleted",
+    )
     does = Does({"data", "processes"}, restarts=True, outage=True, opt_in=True)
     needs = frozenset({"kill", "wipe"})
     aimable = True

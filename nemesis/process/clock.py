@@ -12,7 +12,7 @@ from typing import Any
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, ended, never_injected, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanJump, Evidence, Range, Setting, Step
@@ -35,6 +35,10 @@ TOLERANCE = 0.1
 
 class Clock(BaseNemesis):
     name = "clock"
+    about = About(
+        "makes a node's wall clock jump by 10 ms to 5 minutes, flicker between two times, or run 0.5–5 % off",
+        "the node has read the wrong time; of a flicker, both times",
+    )
     does = Does({"clocks"}, also_alone=True, hunt_weight=6)
     needs = frozenset({"clock"})
     aimable = True

@@ -7,7 +7,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.kill import LOSE_UNSYNCED
@@ -19,6 +19,9 @@ WEIGHTS = {"leader": 2, "one": 1}
 
 class Cloud(BaseNemesis):
     name = "cloud"
+    about = About(
+        "kills everything in one of the orchestrator's clouds, for 5.5–8 s", "all are gone, and come back"
+    )
     does = Does({"processes", "unsynced", "services"}, restarts=True, outage=True, deposes=True)
     needs = frozenset({"kill"})
     aimable = True

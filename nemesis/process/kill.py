@@ -7,7 +7,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, leader_first, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.nemesis import CanKill, Evidence, Setting, Step
 from crosswind.nemesis.process.outages import start_again, take_down
 from crosswind.nemesis.targets import choose_nodes
@@ -23,6 +23,10 @@ LOSE_UNSYNCED = 0.85
 
 class Kill(BaseNemesis):
     name = "kill"
+    about = About(
+        "ends the leader, one node, a majority or all with SIGKILL",
+        "the process is gone, and comes back with another pid",
+    )
     does = Does(
         {"processes", "unsynced"},
         restarts=True,

@@ -6,7 +6,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import bursts, choose, draw_pick, leader_first, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.nemesis import CanPause, Evidence, Setting, Step
 from crosswind.nemesis.process.outages import hold_still, let_go
 from crosswind.nemesis.targets import choose_nodes
@@ -20,6 +20,10 @@ SINGLE = {"all": 1}
 
 class Pause(BaseNemesis):
     name = "pause"
+    about = About(
+        "stops the leader, a follower, a majority or all with SIGSTOP; containers are frozen",
+        "the kernel shows them stopped",
+    )
     does = Does({"processes"}, outage=True, deposes=True, begins_with_leader=True, hunt_weight=6)
     needs = frozenset({"pause"})
     aimable = True

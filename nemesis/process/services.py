@@ -8,7 +8,7 @@ from random import Random
 from typing import Literal, Protocol
 
 from crosswind.nemesis.bursts import Length, bursts, choose, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanKill, CanPause, Choices, Cluster, Evidence, Link, Setting, Step
 from crosswind.nemesis.process.outages import hold_still, let_go, start_again, take_down
@@ -39,6 +39,11 @@ class ServiceNemesis:
     options: Mapping[str, Choices] = field(default_factory=dict)
     checkers: tuple[str, ...] = ()
     does = Does({"services", "processes"}, restarts=True)
+
+    @property
+    def about(self) -> About:
+        service = "gateway" if self.carries_links else "object store"
+        return About(f"pauses or kills the orchestrator's {service}", "the process table")
 
     @property
     def needs(self) -> frozenset[str]:

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude, incomplete, no_target
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Cluster, Evidence, Facts, Range, Step
@@ -34,6 +34,10 @@ class CanThrottle(Cluster, Protocol):
 
 class SlowNode(BaseNemesis):
     name = "slow-node"
+    about = About(
+        "lets a node run for only 1–10 % of the time",
+        "it was stopped for at least half of the time, and ran in between",
+    )
     does = Does({"cpu"})
     needs = frozenset({"throttle"})
     aimable = True

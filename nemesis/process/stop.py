@@ -7,7 +7,7 @@ from random import Random
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import draw_pick
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import not_gone, not_graceful
 from crosswind.nemesis.nemesis import CanKill, Evidence, Facts, Setting, Step
 from crosswind.nemesis.process.outages import LONG_MIN_TIME_S, long_outages, start_again, take_down
@@ -18,6 +18,9 @@ WEIGHTS = {"leader": 2, "one": 1}
 
 class Stop(BaseNemesis):
     name = "stop"
+    about = About(
+        "ends the leader or one node with SIGTERM, for 5.5–8 s", "it ended with exit code 0, and comes back"
+    )
     does = Does({"processes"}, restarts=True, outage=True, deposes=True, also_alone=True, hunt_weight=2.5)
     needs = frozenset({"kill"})
     aimable = True

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import conclude
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import CanCut, CanTrigger, Evidence, Facts, Link, Range, Setting, Step
@@ -48,6 +48,10 @@ class _Armed:
 
 class Trigger(BaseNemesis):
     name = "trigger"
+    about = About(
+        "kills a simulated node right after it has sent a vote or entries, or saved a snapshot",
+        "the event and the restart",
+    )
     does = Does({"processes", "unsynced", "links"}, restarts=True)
     needs = frozenset({"trigger", "cut"})
     min_nodes = 3

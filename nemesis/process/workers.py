@@ -7,7 +7,7 @@ from typing import Protocol
 
 from crosswind.nemesis.base import BaseNemesis
 from crosswind.nemesis.bursts import PICK, Length, bursts, choose, draw_pick, steps
-from crosswind.nemesis.does import Does
+from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.nemesis import CanKill, CanPause, Evidence, Setting, Step
 from crosswind.nemesis.process.outages import hold_still, let_go, start_again, take_down
 from crosswind.nemesis.targets import Chosen, drawn, free
@@ -26,6 +26,10 @@ class CanHarmWorkers(CanKill, CanPause, Protocol):
 
 class Workers(BaseNemesis):
     name = "workers"
+    about = About(
+        "stops, kills or pauses the orchestrator's workers",
+        "the process table, and the leader's list of workers",
+    )
     does = Does({"processes"}, restarts=True, outage=True)
     needs = frozenset({"kill", "pause"})
     on = "workers"
