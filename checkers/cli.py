@@ -140,7 +140,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--budget",
         dest="budget",
         type=duration_s,
-        metavar="TIME",
+        metavar="DURATION",
         help="CPU time of the search for each file, such as 30s (default), 500ms, 2m",
     )
     parser.add_argument(

@@ -55,9 +55,12 @@ def run(
     value_bytes: int = 0,
     quiet_s: float = 0.0,
 ) -> Result:
-    """Test a system under faults, and raise `AssertionError` unless the verdict is yes.
+    """Test a system under load and faults, and return the `Result`. Raise `AssertionError` unless the run passes.
 
     Raises `PlanError` for what the system does not support, and `ClusterError` if its nodes do not start.
+
+        def test_my_database_survives_partitions():
+            crosswind.run(MyDb, workload="register", nemesis="partition")
 
     system:       a class such as a subclass of `System`, an object of one, or a value of `--system`
     workload:     the name of an included workload, or your own class or object; "register+set", or a list of names:

@@ -43,7 +43,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             )
         elif name == "slow":
             verb.add_argument(
-                "by", type=duration_s, metavar="TIME", help="how much longer each write and sync takes: 20ms"
+                "by",
+                type=duration_s,
+                metavar="DURATION",
+                help="how much longer each write and sync takes: 20ms",
             )
 
 

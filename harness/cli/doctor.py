@@ -58,13 +58,13 @@ CHECKS: dict[str, tuple[str, Callable[[], None]]] = {
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--require",
-        metavar="X,…",
+        metavar="NAMES",
         default="",
         help=f"check only these of {', '.join(CHECKS)}; exit with 1 if one lacks",
     )
     parser.add_argument(
         "--ssh",
-        metavar="n1,…",
+        metavar="MACHINES",
         help=f"check these machines instead; then --require takes {', '.join(ABILITIES)}",
     )
 

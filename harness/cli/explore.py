@@ -46,7 +46,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--time-limit",
         dest="time_limit_s",
         type=_time_s,
-        metavar="TIME",
+        metavar="DURATION",
         help="end after this time, such as 5m",
     )
     add("-x", "--fail-fast", action="store_true", default=None, help="end at the first new finding")
@@ -76,7 +76,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--budget",
         dest="budget_s",
         type=_time_s,
-        metavar="TIME",
+        metavar="DURATION",
         help="for the orders of each race (default 60s)",
     )
     add("--repeats", type=int, metavar="N", help="how many exchanges of one name to try (default 10)")

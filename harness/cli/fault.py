@@ -75,7 +75,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             which.add_argument("--node", metavar="CONTAINER", help="a container, or several: A,B")
             which.add_argument("--process", metavar="ID", help="a process, by its id or its program's name")
         if kind == "latency":
-            verb.add_argument("--by", type=duration_s, required=True, metavar="TIME", help="each way: 100ms")
+            verb.add_argument(
+                "--by", type=duration_s, required=True, metavar="DURATION", help="each way: 100ms"
+            )
         if kind == "partition":
             verb.add_argument(
                 "--refuse", action="store_true", help="refuse traffic, instead of dropping it silently"
@@ -94,7 +96,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
                 "--for",
                 type=duration_s,
                 dest="for_s",
-                metavar="TIME",
+                metavar="DURATION",
                 help="such as 10s; default: until Ctrl-C",
             )
 

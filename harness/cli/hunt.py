@@ -10,6 +10,7 @@ import signal
 import sys
 from concurrent.futures import Executor
 from pathlib import Path
+from typing import Any
 
 from msgspec import structs
 
@@ -45,38 +46,73 @@ INTERRUPTED = 130
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
+    parser.usage = "%(prog)s --system SYSTEM [FLAGS]"
     faults = [name for name in NEMESES if name not in OF_THE_ORCHESTRATOR]
-    add("--system", type=_word, help="a name from `crosswind systems`, or FILE.py[:Class]")
-    add("--time-limit", "--time", dest="time_s", type=duration_s, metavar="TIME", help="in all (default 10m)")
+    names: dict[str, Any] = {"type": _words, "action": "extend", "metavar": "NAMES"}
+    add = parser.add_argument_group("usual flags").add_argument
+    add("--system", type=_word, metavar="SYSTEM", help="a name from `crosswind systems`, or FILE.py[:Class]")
+    add(
+        "--time-limit",
+        "--time",
+        dest="time_s",
+        type=duration_s,
+        metavar="DURATION",
+        help="how long the whole hunt takes, with repeats and shrinking (default 10m)",
+    )
     add("--all", action="store_true", default=None, help="go on after the first finding")
-    add("--seed", type=int, metavar="N", help="decides every choice (default: drawn, and printed)")
-    for *flags, dest, told in (
-        ("--known", "--exclude", "exclude", "known findings, by their names or the first parts of them"),
-        ("--include", "include", "further faults or workloads, such as bit-rot or FILE.py:Name"),
-        ("--without", "without", "faults or workloads to leave out"),
-        ("--workload", "workloads", f"draw only some of: {', '.join(WORKLOADS)}"),
-        ("--nemesis", "nemeses", f"draw only some of: {', '.join(faults)}"),
-        ("--check", "checks", "checks of your own for each history: FILE.py:name"),
-        (*CONSISTENCY_FLAGS, "consistency", "what txn must satisfy (default: as the system's class says)"),
-    ):
-        add(*flags, dest=dest, type=_words, action="extend", metavar="NAMES", help=told)
-    add("--nodes", type=_counts, action="extend", metavar="N,N", help="the node counts (default 3,1)")
-    add("--ssh", metavar="MACHINES", help="run the nodes on these machines, such as n1,n2,n3")
-    add("--network", help="hosts, proxies or auto (default: as the system's class says)")
     add(
-        "--jobs", type=int, metavar="N", help="runs at a time (default: as many as this machine has room for)"
+        "--known",
+        "--exclude",
+        dest="exclude",
+        **names,
+        help="findings that do not fail the hunt, by their names or the first parts of them",
     )
-    add(
-        "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
-    )
+    add("--seed", type=int, metavar="N", help="decides what is drawn first (default: drawn, and printed)")
     add(
         "--resume",
         nargs="?",
         type=Path,
         const=HUNTS / LATEST,
         metavar="DIR",
-        help="go on with the newest hunt, or this one",
+        help="go on with the newest hunt, or with this one",
+    )
+    add = parser.add_argument_group("what it tries").add_argument
+    add(
+        "--include",
+        dest="include",
+        **names,
+        help="further faults or workloads, such as wipe, bit-rot or FILE.py:Name",
+    )
+    add(
+        "--without",
+        dest="without",
+        **names,
+        help="faults, pairs or workloads to leave out; `pairs` means all pairs",
+    )
+    add("--workload", dest="workloads", **names, help=f"draw only some of: {', '.join(WORKLOADS)}")
+    add(
+        "--nemesis",
+        dest="nemeses",
+        **names,
+        help=f"draw only these faults and their pairs, or a pair such as kill-during-clock."
+        f" The faults are: {', '.join(faults)}",
+    )
+    add("--nodes", type=_counts, action="extend", metavar="N,N", help="the node counts (default 3,1)")
+    add("--check", dest="checks", **names, help="checks of your own for each history: FILE.py:name")
+    add(
+        *CONSISTENCY_FLAGS,
+        dest="consistency",
+        **names,
+        help="the models that transactions must all satisfy (default: as the system's class says)",
+    )
+    add = parser.add_argument_group("where it runs").add_argument
+    add(
+        "--jobs", type=int, metavar="N", help="how many runs at a time (default: as many as fit this machine)"
+    )
+    add("--network", metavar="KIND", help="hosts, proxies or auto (default: as the system's class says)")
+    add("--ssh", metavar="MACHINES", help="run the nodes on these machines, such as n1,n2,n3")
+    add(
+        "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
     )
 
 

@@ -40,7 +40,7 @@ def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
         "--limit",
         dest="limit",
         type=duration_s,
-        metavar="TIME",
+        metavar="DURATION",
         help="time at most (default: 60s of CPU time in the simulator, 15m on real processes)",
     )
     parser.add_argument(

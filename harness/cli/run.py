@@ -9,7 +9,7 @@ from typing import NoReturn
 
 from crosswind._bugs import EXIT_INTERNAL
 from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
-from crosswind.harness.plugin.options import OPTIONS, RUNS_FLAG
+from crosswind.harness.plugin.options import GROUPS, OPTIONS, RUNS_FLAG, in_group
 
 # {pytest's exit code: ours} for an interrupt, an internal error, bad input, and no run at all
 _CODES = {2: 130, 3: EXIT_INTERNAL, 4: EXIT_BAD_INPUT, 5: 3}
@@ -24,9 +24,14 @@ raise SystemExit({_CODES}.get(code, code))"""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    for option in OPTIONS:
-        parser.add_argument(f"--{option.name}", **option.arguments(for_help=True))
-    parser.add_argument("--jobs", type=int, default=1, metavar="N", help="runs at a time (default 1)")
+    parser.usage = "%(prog)s [FLAGS] [-- FLAGS FOR PYTEST]"
+    groups = {heading: parser.add_argument_group(heading) for heading in GROUPS}
+    for heading, group in groups.items():
+        for option in in_group(heading):
+            group.add_argument(f"--{option.name}", **option.arguments(for_help=True))
+    groups["usual flags"].add_argument(
+        "--jobs", type=int, default=1, metavar="N", help="how many runs at a time (default 1)"
+    )
     parser.add_argument("others", nargs="*", metavar="FLAG", help="after `--`, flags for pytest, such as -x")
 
 

@@ -22,7 +22,7 @@ from crosswind.harness.errors import PlanError
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--system", metavar="X", help="start this system's nodes first: a name, or FILE.py:Name"
+        "--system", metavar="SYSTEM", help="start this system's nodes first: a name, or FILE.py:Name"
     )
     parser.add_argument(
         "--nodes", metavar="N", type=int, choices=range(1, 10), help=f"how many (default {NODES})"

@@ -67,7 +67,12 @@ def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
         "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
     )
     parser.add_argument(
-        "--time-limit", "--time", dest="time", type=duration_s, metavar="TIME", help="such as 90s, 10m or 2h"
+        "--time-limit",
+        "--time",
+        dest="time",
+        type=duration_s,
+        metavar="DURATION",
+        help="such as 90s, 10m or 2h",
     )
     parser.add_argument("--all", action="store_true", help="count all violations; do not stop at the first")
     parser.add_argument(
@@ -261,7 +266,7 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
         dest="limit",
         type=duration_s,
         default=60.0,
-        metavar="TIME",
+        metavar="DURATION",
         help="CPU time of one search (default 60s)",
     )
     parser.add_argument(
@@ -277,7 +282,7 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
         dest="client_limit",
         type=duration_s,
         default=30.0,
-        metavar="TIME",
+        metavar="DURATION",
         help="CPU time of one such search (default 30s)",
     )
     parser.add_argument("--seed", type=int, default=1, metavar="N", help="the first seed (default 1)")

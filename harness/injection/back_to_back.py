@@ -1,6 +1,12 @@
 """Injects one fault at a time, each as soon as the system serves again, and heals it once it has had its effect.
 
 A pair (nemesis/pairs.py) takes one turn: its second half begins once the first has had its effect, or was healed.
+
+A fault that ends, pauses or cuts off at most half of a role's nodes lasts until another node leads and clients are
+served. A pause or a cut also lasts at least `failover_s`, so that timeouts expire. One that leaves all nodes in
+touch lasts until enough operations have succeeded under it. The first round takes the kinds in the order of
+--nemesis, and later rounds are shuffled by the seed. No fault but the first begins unless it is likely to end
+within the time limit.
 """
 
 from __future__ import annotations

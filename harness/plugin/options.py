@@ -35,6 +35,18 @@ if TYPE_CHECKING:
 RUNS_FLAG = "--crosswind-runs"
 
 
+# The flags under their headings in the help, each with what it takes unless that is a number.
+GROUPS = {
+    "usual flags": "system=SYSTEM workload=NAMES nemesis=NAMES time-limit=DURATION seed nodes fail-fast",
+    "faults": "schedule=RUN back-to-back stretch=FACTOR",
+    "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION client-processes",
+    "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
+    "where the nodes run": "network=KIND ssh=MACHINES",
+    "only for the included orchestrator": "cluster=KIND attach mutant=NAME",
+}
+_TAKES = dict(it.split("=") for group in GROUPS.values() for it in group.split() if "=" in it)
+
+
 @dataclass(frozen=True, slots=True)
 class Option:
     """One option.
@@ -84,7 +96,7 @@ class Option:
             how["help"] = self.help.format(workloads=", ".join(WORKLOADS), faults=", ".join(NEMESES))
         if self.switch:
             return how | {"action": "append_const", "const": "yes"}
-        return how | {"action": "append", "metavar": "X"}
+        return how | {"action": "append", "metavar": _TAKES.get(self.name, "N")}
 
 
 def _number(convert: Callable[[str], Any], what: str) -> Callable[[str], Any]:
@@ -144,15 +156,32 @@ OPTIONS = (
         " a comma puts several into one run, a repeated flag makes several runs",
         asks=True,
     ),
-    Option("cluster", str, True, "where the system runs: local, docker, simulator (or sim)", asks=True),
+    Option(
+        "cluster", str, True, "where the orchestrator runs: local (default), docker or simulator", asks=True
+    ),
     Option("seed", _INT, True, "decides every random choice (default: drawn, and printed)"),
-    Option("time-limit", _time, True, f"of load and faults, such as 90s or 10m (default {TIME_LIMIT_S:g}s)"),
-    Option("rate", _RATE, True, f"operations a second of all processes, or max or auto (default {RATE:g})"),
-    Option("concurrency", _INT, True, f"processes at a time (default {CONCURRENCY})"),
+    Option(
+        "time-limit",
+        _time,
+        True,
+        f"how long load and faults last, such as 90s or 10m (default {TIME_LIMIT_S:g}s, or the time for three faults)",
+    ),
+    Option(
+        "rate",
+        _RATE,
+        True,
+        f"operations a second of all clients together; or max, or auto (default {RATE:g})",
+    ),
+    Option("concurrency", _INT, True, f"how many clients work at a time (default {CONCURRENCY})"),
     Option("keys", _INT, True, "keys in use at a time: 1 for a hot key, or thousands (default 4 or 5)"),
     Option("first-key", _INT, True, "the number in the first key's name (default: drawn from the seed)"),
     Option("value-bytes", _INT, True, "write texts of up to this size to registers (default 0: integers)"),
-    Option("quiet-time", _time, True, "without any request before the final reads, such as 5s (default 0s)"),
+    Option(
+        "quiet-time",
+        _time,
+        True,
+        "send nothing for so long before the final reads, to find data that expires",
+    ),
     Option("client-processes", _INT, True, "run the system's Client in so many other processes (default 0)"),
     Option("nodes", _INT, True, f"how many nodes; the orchestrator has 1, 3 or 5 (default {NODES})"),
     Option("mutant", _mutant, True, "plant this bug into the system (crosswind mutants --list)", asks=True),
@@ -190,15 +219,15 @@ OPTIONS = (
         "inject one fault at a time, each as soon as the system serves again",
         switch=True,
     ),
-    Option("check", str, True, "checks of your own for the history: FILE.py:name"),
+    Option("check", str, True, "a check of your own for the history"),
     Option(
         "consistency-model",
         str,
         False,
-        "what txn must satisfy; of several, all (default: as the class says, else strict-serializable)",
+        "the models that transactions must all satisfy (default: as the class says, else strict-serializable)",
     ),
-    Option("consistency-models", str, False, "the same"),
-    Option("consistency", str, True, "the same, but one run for each model"),
+    Option("consistency-models", str, False, "another name for --consistency-model"),
+    Option("consistency", str, True, "like --consistency-model, but with one run for each model"),
     Option(
         "schedule",
         str,
@@ -209,11 +238,17 @@ OPTIONS = (
 )
 
 
+def in_group(heading: str) -> list[Option]:
+    """Return the options under a heading of the help, in their order there."""
+    by_name = {option.name: option for option in OPTIONS}
+    return [by_name[it.partition("=")[0]] for it in GROUPS[heading].split()]
+
+
 def add_options(parser: pytest.Parser, *, for_help: bool = False) -> None:
     """Add every flag as --crosswind-NAME. for_help: as --NAME where that is free, since no test will run"""
     group = parser.getgroup("crosswind", "Crosswind: runs of a distributed system under faults")
     group.addoption(RUNS_FLAG, action="store_true", help=argparse.SUPPRESS)
-    for option in OPTIONS:
+    for option in (it for heading in GROUPS for it in in_group(heading)):
         flag = option.flag if for_help else option.long_flag
         group.addoption(flag, **option.arguments(for_help=for_help))
         parser.addini(option.ini, f"default of {option.flag}", default="")
