@@ -21,9 +21,9 @@ _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +", re.MULTILINE)
 _EXAMPLE = re.compile(r"(?<=\n\n)((?: {4}.*\n\n?)+)")
 # The API reference has the exported names in this order.
 TASKS = {
-    "Explore an application": "explore Exploration ExplorationFailed IncompleteExploration Command new_key",
+    "Explore an application": "explore Rules Exploration ExplorationFailed IncompleteExploration Command new_key",
     "Write a scripted test": "start App eventually NoEffect NotInTime Crashed Disk",
-    "Start servers and programs": "Program Postgres MySQL Redis MongoDB RabbitMQ Kafka Minio External Parser",
+    "Start servers and programs": "Program Postgres MySQL Redis MongoDB RabbitMQ Kafka Minio Stub External Parser",
     "Test a database or a queue": "run Result System Node Start Fail Compacted Fault",
     "Judge a history": "judge read_history Recording History Verdict Validity Anomaly",
     "Errors": "PlanError ClusterError RehearsalError HistoryError RecordError",

@@ -108,5 +108,5 @@ def test_a_switch_of_a_step_is_off_by_default(nemesis, switch):
 
 
 def test_the_docs_name_every_option_of_a_step():
-    pages = "".join((ROOT / "docs" / page).read_text() for page in ("faults.md", "crash-points.md"))
+    pages = "".join((ROOT / "docs" / page).read_text() for page in ("schedules.md", "crash-points.md"))
     assert not {name for nemesis in NEMESES.values() for name in nemesis.options if f"`{name}`" not in pages}
