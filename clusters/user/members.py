@@ -113,6 +113,7 @@ class Members(Roles):
             if not agreement.has_begun:
                 await self._ask_another(self.description.add, name)
             facts["pid"] = (await self._start_node(name))["pid"]
+            agreement.note_accepted()
             if not agreement.has_begun:
                 await self._ask_another(self.description.promote, name)
             lists = {
@@ -124,7 +125,16 @@ class Members(Roles):
             is_complete = all(wanted <= {*listed} for listed in lists.values())
             return agreement.is_over(lists, has_begun=name in lists.get(name, ()), is_complete=is_complete)
 
-        await self._until(is_in, lambda: f"{name} does not become a member{self._log(name)}")
+        try:
+            await self._until(is_in, lambda: f"{name} does not become a member{self._log(name)}")
+        except ClusterError:
+            lists = {
+                it: listed
+                for it, listed in (await self._members()).items()
+                if it not in self._removed - {name}
+            }
+            if not agreement.has_left_behind(name, lists):
+                raise
         self._removed.remove(name)
         self._wiped.discard(name)
         facts |= agreement.facts(name, "added")
@@ -177,7 +187,19 @@ class _Agreement:
         self._within_s, self._disturbed = within_s, disturbed
         self._since_s = time.monotonic()
         self._lists: Mapping[str, list[str]] = {}
+        self._accepted_s: float | None = None  # since when the request has stood, without another fault
         self.has_begun = False
+
+    def note_accepted(self) -> None:
+        """Note that the system has accepted a new member, which runs."""
+        if self._accepted_s is None or self._disturbed():
+            self._accepted_s = time.monotonic()
+
+    def has_left_behind(self, node: str, lists: Mapping[str, list[str]]) -> bool:
+        """Take the last lists. Return whether an accepted node answers, but has never come to agree with the others."""
+        self._lists = lists
+        is_late = self._accepted_s is not None and time.monotonic() - self._accepted_s > self._within_s
+        return is_late and not self._disturbed() and node in lists and self._differ()
 
     def is_over(self, lists: Mapping[str, list[str]], *, has_begun: bool, is_complete: bool) -> bool:
         """Take the nodes' latest lists. has_begun: one of them shows the change. is_complete: all of them do"""

@@ -13,6 +13,7 @@ from crosswind._polling import until
 from crosswind.checkers.history import History, Op
 from crosswind.checkers.runs.members import members
 from crosswind.checkers.verdict import Validity
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.system.interface import Node, Start
@@ -167,6 +168,39 @@ def test_nodes_that_still_disagree_after_other_faults_are_a_finding(tmp_path: Pa
     assert found.kind == "members-disagree"
     assert "[node-1, node-3] at node-1; [node-1, node-2, node-3] at node-3" in members(History(ops)).summary
     assert members(History(ops, lag=[(found.time_ns, 10**8)])).valid is Validity.UNKNOWN
+
+
+class Unwelcoming(Club):
+    """A new member never gets its vote, and never learns who the others are."""
+
+    catch_up_s, start_s = 0.1, 3.0
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
+        return ["sleep", "60"]
+
+    def members(self, node: Node) -> set[str]:
+        return self.voters if node.name in self.voters else set()
+
+
+class Refusing(Unwelcoming):
+    def add(self, node: Node, other: Node) -> None:
+        raise OSError("wrong password")
+
+
+@pytest.mark.slow
+def test_a_new_member_that_is_left_behind_is_a_finding_only_if_it_was_accepted(tmp_path: Path) -> None:
+    async def add(system: type[Club]) -> Facts:
+        cluster = SystemCluster(system, 1, NAMES, data_dir=tmp_path / system.__name__)
+        await cluster.start()
+        try:
+            return await cluster.add_node("node-2")
+        finally:
+            await cluster.stop()
+
+    [found] = asyncio.run(add(Unwelcoming))["node-2"]["disagreements"]
+    assert found["members"]["node-2"] == []
+    with pytest.raises(ClusterError, match="wrong password"):
+        asyncio.run(add(Refusing))
 
 
 def test_only_systems_that_say_how_have_this_fault() -> None:
