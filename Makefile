@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-checkers bench-first-failure bench-state bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -48,6 +48,9 @@ bench-first-failure: setup ## time explorations beside an older checkout: BENCH=
 
 bench-state: setup ## measure reading and resetting stores beside 100,000 rows (under a minute)
 	$(BIN)/python -m benchmarks.state $(BENCH)
+
+bench-compose: setup ## measure fresh clusters and trials on a Compose file (a minute; needs a Docker engine)
+	$(BIN)/python -m benchmarks.compose_explore
 
 bench-sim: setup ## measure how fast the simulator is, every check included
 	$(BIN)/python -m benchmarks.simulator $(BENCH)

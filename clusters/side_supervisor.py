@@ -218,7 +218,8 @@ class SideSupervisor(Supervisor):
     async def hold_steps(self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int) -> None:
         """Ask about locks from each server's own loopback. The test's addresses and its pid mean nothing here."""
         for name in self._nodes.keys() - self._lock_waits.keys():
-            port, user, password = self._nodes[name]["login"] or (self._called.get(name, 0), "", "")
+            likely = self._called.get(name) or min((await self.listening(name))["ports"], default=0)
+            port, user, password = self._nodes[name]["login"] or (likely, "", "")
             self._lock_waits[name] = LockWaits(
                 ("127.0.0.1", port), user, password, partial(self._socket_in, name)
             )

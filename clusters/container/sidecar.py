@@ -10,6 +10,7 @@ import asyncio
 import os
 from collections.abc import Callable, Sequence
 from functools import cache
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,8 @@ SUPERVISOR_SOURCES = {
     "crosswind.clusters": ("[!_]*.py", "*/**/*.py"),
     **dict.fromkeys(("h11", "hpack", "hyperframe", "pamqp"), ("*.py",)),
 }
+# The parsers of MongoDB and Kafka need these, if they are installed.
+_OPTIONAL_SOURCES = {"bson": ("*.py",), "kafka": ("**/*.py", "**/*.json")}
 # As files, the code is compiled once for all supervisors of one side container.
 _CODE = "/crosswind"
 _UNPACK = f"""\
@@ -115,7 +118,7 @@ async def start_supervisor(
     """Start the supervisor. is_new: whether the side container has yet to start. Raises ClusterError."""
     if is_new:
         await engine.start(container)
-        code = await asyncio.to_thread(archive, SUPERVISOR_SOURCES)
+        code = await asyncio.to_thread(supervisor_code)
         done = await compose_command.execute(container, ["python3", "-ISc", _UNPACK], code, 120.0)
         if done.returncode:
             why = compose_command.reason(done.stderr or done.stdout)
@@ -131,6 +134,13 @@ async def start_supervisor(
             limit=LINE_BYTES,
             start_new_session=True,  # Ctrl-C is for the test, which then ends it in order
         )
+
+
+def supervisor_code() -> bytes:
+    """Return a ZIP archive with all that the supervisor imports."""
+    return archive(
+        SUPERVISOR_SOURCES | {name: it for name, it in _OPTIONAL_SOURCES.items() if find_spec(name)}
+    )
 
 
 @cache

@@ -22,7 +22,7 @@ from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import RECOVER_S, Message, Outcome, Point, Trial
-from crosswind.reports.secrets import Secrets
+from crosswind.reports.secrets import Secrets, known
 from crosswind.system.description import Description
 
 # A system has recovered when it has sent nothing new for this long.
@@ -93,9 +93,13 @@ class Runner:
         self.end_cluster()
         self._app = self._stack.enter_context(self._standby.cluster())
         self._running = True
-        self._hide = Secrets(self._app.system).hide
+        self._hide = self._secrets().hide
         self._traffic = Traffic(self._app, self._hide, self._labels)
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
+
+    def _secrets(self) -> Secrets:
+        """Return those of the system. A Compose file's have been learned only when its cluster started."""
+        return known() if self.is_in_containers else Secrets(self._app.system)
 
     def close(self) -> None:
         """End the cluster, and the start of the next."""
@@ -119,8 +123,8 @@ class Runner:
         return {**self._labels}, self._late, self._ever_late, self.recover_s
 
     @knowledge.setter
-    def knowledge(self, known: Knowledge) -> None:
-        labels, self._late, self._ever_late, self.recover_s = known
+    def knowledge(self, said: Knowledge) -> None:
+        labels, self._late, self._ever_late, self.recover_s = said
         self._labels |= labels
 
     @property
@@ -373,13 +377,13 @@ class Runner:
         """Wait until roles have restarted and reconnected, and the last run's exchanges are over. Polls go on."""
         self._app.settle()
         self._traffic.read()
-        known: set[Name] = set()
+        seen: set[Name] = set()
         for _ in range(MOST_CALM_ROUNDS):
             time.sleep(CALM_S)
             names = {*map(name_of, self._traffic.read())}
-            if names <= known:
+            if names <= seen:
                 break
-            known |= names
+            seen |= names
         self._app.settle()
 
     @contextlib.contextmanager

@@ -39,6 +39,8 @@ from crosswind.system.interface import Node
 PORT_S = 3.0
 # A program without a port that computes for so long is taken to have started.
 BUSY_S = 15.0
+# From here on, the kernel may have drawn a port, which is another one after a restart.
+_FIRST_DRAWN_PORT = 32_768
 # The exit codes of a command that is missing or cannot run.
 _NO_COMMAND = (126, 127)
 
@@ -63,9 +65,9 @@ class StackCluster(SystemCluster):
         self._ordered_to_end: set[str] = set()
         self._frozen: set[str] = set()
         self._finished: set[str] = set()  # services of unknown kind that have turned out to run only once
-        # The ports on which each node listened when it was first ready, and why its healthcheck last failed.
+        # The ports on which each node listened when it was first ready, and why it last was not.
         self._ports: dict[str, list[int]] = {}
-        self._unhealthy: dict[str, str] = {}
+        self._why: dict[str, str] = {}
         self._is_up = False
 
     @staticmethod
@@ -264,10 +266,18 @@ class StackCluster(SystemCluster):
     async def _has_come_up(self, name: str) -> bool:
         service, waited_s = self._services[name], time.monotonic() - self._started_s[name]
         heard = {*(await self._ask("listening", name=name))["ports"]}
-        if wanted := {*(self._ports.get(name, ()) if self._is_up else service.ports or ())}:
-            return wanted <= heard
+        wanted = {*(service.ports or ())}
+        if self._is_up:
+            wanted |= {it for it in self._ports[name] if it < _FIRST_DRAWN_PORT or it in service.published}
+        self._why[name] = ""
+        if wanted - heard or (service.kind == "server" and not heard):
+            port = f"port {min(wanted - heard)}" if wanted else "any port"
+            self._why[name] = f"; others cannot reach it on {port} (in `services`, correct its kind or port)"
+            return False
+        if wanted:
+            return True
         if service.kind == "server":
-            return bool(heard) and (heard >= {*service.published} or waited_s > PORT_S)
+            return heard >= {*service.published} or waited_s > PORT_S
         # Workers inherit EXPOSE from an image that they share, but hardly any service waits for a worker.
         may_serve = self._images[name].get("ExposedPorts") and readiness.conditions(self.stack, service.name)
         if may_serve and not (self._is_up or heard or service.kind or waited_s > PORT_S):
@@ -281,7 +291,7 @@ class StackCluster(SystemCluster):
             code, output = await self._held.engine.execute(self._held.container(name), command)
         except ClusterError:  # it has ended just now
             return False
-        self._unhealthy[name] = (
+        self._why[name] = (
             f"; its healthcheck ends with code {code}: {host.last_line([output])}" if code else ""
         )
         # The user's own stack works with a check that can never pass, unless a service waits for it.
@@ -289,7 +299,8 @@ class StackCluster(SystemCluster):
         return code == 0 or (code in _NO_COMMAND and not is_awaited)
 
     def _log(self, name: str) -> str:
-        return self._unhealthy.get(name, "") + super()._log(name)
+        is_running = name in self._lives and not self._lives[name].done()
+        return (self._why.get(name, "") if is_running else "") + super()._log(name)
 
     # Containers.
 

@@ -26,7 +26,6 @@ from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
-from crosswind.reports.secrets import Secrets
 
 SILENCES = ("hang", "late-reply")
 # A pool hands out its connections in turn, so a dead one shows only after some runs.
@@ -67,7 +66,7 @@ class CaseRunner(Runner):
         if self.keeps_cluster:
             raise NotJudged("the application is gone, and the recording fits no other cluster")
         self._app = self._stack.enter_context(self._new_app())
-        self._running, self._hide = True, Secrets(self._app.system).hide
+        self._running, self._hide = True, self._secrets().hide
         self._traffic = Traffic(self._app, self._hide, self._labels)
         self._look_for_strangers(closely=True)
         self.bench = Bench(self._app, self.rules, self._traffic, self._stack)

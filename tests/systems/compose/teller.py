@@ -100,6 +100,7 @@ class Api(BaseHTTPRequestHandler):
 
 
 def api():
+    print("logs in with word-of-postgres", flush=True)  # as a careless program does
     ThreadingHTTPServer(("", 8000), Api).serve_forever()
 
 

@@ -20,5 +20,7 @@ services:
     ports: ["${PORT:-8000}:8000"]
     restart: on-failure
     healthcheck: {test: [CMD, no-such-program]}
+networks:
+  default: {labels: ["test=${TEST:-}"]}
 volumes:
   data:
