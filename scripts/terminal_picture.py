@@ -1,33 +1,48 @@
-"""Draw docs/terminal.png: make the README's run in a pseudo-terminal, and take its screen with chromium."""
+"""Draw the README's pictures of a terminal, from real commands: docs/terminal.png, and the animation docs/explore.gif.
+
+    python scripts/terminal_picture.py [NAME]
+
+The animation shortens each pause to a second at most. The times that the command prints are its own.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import pty
 import subprocess
 import sys
+import time
+from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import matplotlib as mpl
 import pyte
-from rich.console import Console
-from rich.terminal_theme import MONOKAI
-from rich.text import Text
+from PIL import Image, ImageDraw, ImageFont
 
-COMMAND = "pytest --workload=append --nemesis=partition"
-PICTURE = Path(__file__).resolve().parents[1] / "docs" / "terminal.png"
-COLUMNS, LINES = 100, 30
+DOCS = Path(__file__).resolve().parents[1] / "docs"
+# {picture: its commands, each with the exit code that it must have}
+PICTURES = {
+    "terminal.png": {"pytest --workload=append --nemesis=partition": 0},
+    "explore.gif": {"crosswind new app.toml": 0, "crosswind explore app.toml pay --faults=lose-reply": 1},
+}
+COLUMNS, LINES = 126, 40
+WIDTH, HEIGHT, MARGIN = 9, 20, 16
+COLOURS = {"green": "#a6e22e", "red": "#ff6188", "brown": "#ffd866"}
+FONTS = {
+    is_bold: ImageFont.truetype(Path(mpl.get_data_path(), "fonts/ttf", name), 15)
+    for is_bold, name in ((False, "DejaVuSansMono.ttf"), (True, "DejaVuSansMono-Bold.ttf"))
+}
 
 
-def screen_after(command: str, folder: str) -> pyte.Screen:
-    """Run a command in a terminal, and return what that shows in the end. Raises CalledProcessError."""
-    screen, (ours, theirs) = pyte.Screen(COLUMNS, LINES), pty.openpty()
-    stream = pyte.ByteStream(screen)
-    stream.feed(f"$ {command}\r\n".encode())
-    path = os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"]))
+def output(command: str, code: int, folder: str) -> Iterator[bytes]:
+    """Run a command in a terminal, and yield what it writes. Raises CalledProcessError for another exit code."""
+    yield f"$ {command}\r\n".encode()
+    ours, theirs = pty.openpty()
     env = os.environ | {
-        "PATH": path,
+        "PATH": os.pathsep.join((str(Path(sys.executable).parent), os.environ["PATH"])),
         "TERM": "xterm",
         "COLUMNS": str(COLUMNS),
         "PYTEST_ADDOPTS": "--no-header",
@@ -35,43 +50,50 @@ def screen_after(command: str, folder: str) -> pyte.Screen:
     with subprocess.Popen(command.split(), cwd=folder, env=env, stdout=theirs, stderr=theirs) as process:
         os.close(theirs)
         with contextlib.suppress(OSError):  # Linux ends a terminal's output with EIO
-            while data := os.read(ours, 4096):
-                stream.feed(data)
-    if process.returncode:
-        raise subprocess.CalledProcessError(process.returncode, command, "\n".join(screen.display))
-    return screen
+            while data := os.read(ours, 65536):
+                yield data.replace(folder.encode(), b".")
+    if process.returncode != code:
+        raise subprocess.CalledProcessError(process.returncode, command)
 
 
-def main() -> None:
-    with TemporaryDirectory() as folder, Path(os.devnull).open("w") as nowhere:
-        screen = screen_after(COMMAND, folder)
-        console = Console(width=COLUMNS, record=True, file=nowhere)
-        for row in range(screen.cursor.y):
-            cells = (screen.buffer[row][column] for column in range(COLUMNS))
-            console.print(Text.assemble(*((it.data, "bold " * it.bold + it.fg) for it in cells)))
-        page = Path(folder, "screen.html")
-        style = (
-            "margin:0; padding:16px; font:15px/20px monospace; color:{foreground}; background:{background}"
-        )
-        html = (
-            f'<meta charset="utf-8"><body style="{style}"><pre style="margin:0; font:inherit">{{code}}</pre>'
-        )
-        page.write_text(
-            console.export_html(theme=MONOKAI, code_format=html, inline_styles=True), encoding="utf-8"
-        )
-        size = [
-            f"--window-size=940,{20 * screen.cursor.y + 32}",
-            "--hide-scrollbars",
-            f"--screenshot={PICTURE}",
+def drawn(screen: pyte.Screen) -> Image.Image:
+    picture = Image.new("RGB", (COLUMNS * WIDTH + 2 * MARGIN, LINES * HEIGHT + 2 * MARGIN), "#272822")
+    pen = ImageDraw.Draw(picture)
+    for row, cells in screen.buffer.items():
+        for column, cell in cells.items():
+            place = MARGIN + column * WIDTH, MARGIN + row * HEIGHT
+            pen.text(place, cell.data, COLOURS.get(cell.fg, "#f8f8f2"), FONTS[cell.bold])
+    return picture
+
+
+def draw(name: str) -> None:
+    """Run the commands of a picture, and save it."""
+    screen, frames, times_s = pyte.Screen(COLUMNS, LINES), list[Image.Image](), list[float]()
+    stream = pyte.ByteStream(screen)
+    with TemporaryDirectory() as folder:
+        chunks = [
+            (data, time.monotonic())
+            for command, code in PICTURES[name].items()
+            for data in output(command, code, folder)
         ]
-        as_root = ["--no-sandbox"] * (os.geteuid() == 0)
-        quiet = [
-            "--disable-background-networking",
-            "--disable-component-update",
-            f"--user-data-dir={folder}/b",
-        ]
-        subprocess.run(["chromium", "--headless", *as_root, *quiet, *size, page.as_uri()], check=True)
+    for data, time_s in chunks:
+        stream.feed(data)
+        if times_s and time_s - times_s[-1] < 0.1:
+            frames.pop()
+        else:
+            times_s.append(time_s)
+        frames.append(drawn(screen))
+    box = 0, 0, frames[-1].width, screen.cursor.y * HEIGHT + 2 * MARGIN
+    frames = [it.crop(box) for it in frames]
+    if name.endswith(".gif"):
+        pauses_ms = [1000 * min(b - a, 1) for a, b in itertools.pairwise(times_s)]
+        frames[0].save(
+            DOCS / name, save_all=True, append_images=frames[1:], duration=[*pauses_ms, 10_000], loop=0
+        )
+    else:
+        frames[-1].save(DOCS / name)
 
 
 if __name__ == "__main__":
-    main()
+    for each in sys.argv[1:] or PICTURES:
+        draw(each)
