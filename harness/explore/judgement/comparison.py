@@ -133,6 +133,9 @@ class Comparison:
         # An entry is absent if it was deleted or never made. One that has missed its update or deletion is stale.
         if self._is_cached(fact) and (got.kind == "delete" if got else fact.kind == "insert"):
             return "but an entry of a cache may be absent"
+        is_of_token = difference.paths and all(map(_ONE_TIME.search, difference.paths))
+        if in_race and is_of_token and is_used_token([fact]):
+            return "but using up one token may also void the next, so that the user needs a new one"
         if is_surplus and table in undoing:
             return "but a call that only faults cause may report the failure, or undo the work"
         if is_surplus and table not in self._usual and fact.change.store != _STUB:

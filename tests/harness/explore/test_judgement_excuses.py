@@ -149,6 +149,12 @@ def test_a_doubled_change_of_status_is_excused_only_in_a_race():
     assert differs([ORDER, first, second], [ORDER, first, first], in_race=True)
 
 
+def test_a_race_may_void_a_new_token_but_not_bring_a_used_one_back():
+    used, renewed = changed("profiles", "token", "a", ""), changed("profiles", "token", "a", "b")
+    assert not differs([renewed], [used], in_race=True)
+    assert differs([used], [renewed], in_race=True) and differs([renewed], [used])
+
+
 def test_a_token_that_works_once_is_no_balance_of_tokens():
     assert is_used_token(Masks().view((changed("profiles", "token", "abc", ""), deleted("login_tokens"))))
     assert not is_used_token(Masks().view((changed("profiles", "tokens", 5, 4),)))
