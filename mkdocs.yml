@@ -35,6 +35,7 @@ nav:
   - README.md
   - docs/choose.md
   - Tutorials:
+      - docs/explore-compose.md
       - docs/no-test-code.md
       - docs/applications.md
       - docs/races.md

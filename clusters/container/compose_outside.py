@@ -74,9 +74,8 @@ def _hosts(service: Settings) -> Iterator[tuple[str, str]]:
         is_own = _OWN_ADDRESS.fullmatch(name) and any(
             it.get("environment", {}).get(key) == value for it in servers
         )
-        if _NOT_A_TARGET.search(name) or (
-            is_own and re.fullmatch(r"(https?://)?(?!.*(\.internal|://)).*", text)
-        ):
+        is_page = _NOT_A_TARGET.search(name) or (is_own and ".internal" not in text)
+        if is_page and not re.match(r"(jdbc|postg|mysql|maria|redis|mongo|amqp|smtp)[\w+:]*://", text):
             continue
         yield from ((key, host) for host in _in_text(text))
         for part in re.split(r"[,;\s]+", text):

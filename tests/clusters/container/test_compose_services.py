@@ -165,6 +165,7 @@ def test_state_that_cannot_be_reset_is_a_gap(tmp_path):
         (of("shop", DB="jdbc:mysql://db:3306,far.example:3306/d"), "far.example"),
         (of("shop", PAYMENTS_BASE_URL="https://far.example/v1?mail=a@b.example"), "far.example"),
         (of("shop", DB_HOST="shared"), "shared"),
+        (of("shop", ORIGIN_DB="postgres://far.example/d"), "far.example"),
         (of("shop", BASE_URL="https://far.example"), "far.example"),
         (of("shop", BROKERS="db:9092,192.0.2.7:9092"), "192.0.2.7"),
         (of("shop", DSN="password=hunter2 host=far.example"), "far.example"),

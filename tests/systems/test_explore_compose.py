@@ -1,0 +1,79 @@
+"""`crosswind explore` on examples/stack: a service, a worker, a migration, PostgreSQL with a password, and Redis."""
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.systems.compose.images import stand_in
+
+pytestmark = pytest.mark.docker(images=False)
+
+
+@pytest.fixture
+def listener():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield listener
+
+
+@pytest.fixture
+def shop(tmp_path):
+    source = Path(__file__).parents[2] / "examples" / "stack"
+    return shutil.copytree(
+        source, tmp_path / "my shop", ignore=shutil.ignore_patterns("reports", "__pycache__")
+    )
+
+
+@pytest.fixture
+def explore(shop, listener):
+    env = {f"{name.upper()}_IMAGE": stand_in(name) for name in ("postgres", "redis", "python")}
+    env |= {"PORT": str(listener.getsockname()[1]), "no_proxy": "localhost"}
+
+    def explore(*words, **more):
+        command = [sys.executable, "-m", "crosswind", "explore", *words]
+        done = subprocess.run(
+            command, cwd=shop, env=os.environ | env | more, capture_output=True, text=True, check=False
+        )
+        return done.returncode, done.stdout + done.stderr
+
+    return explore
+
+
+def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, shop, listener):
+    listener.close()
+    (shop / "compose.override.yml").write_text(
+        "services: {migrate: {command: sh -c 'python3 store.py migrate && echo x > written && test -f Dockerfile'}}"
+    )
+    cases = ("POST /orders/book", "POST /coupons/*+POST /coupons/*")
+    flags = ("--faults=lose-reply", "--only=INSERT orders|BRPOP -> ok")
+    code, said = explore("compose.yml", *cases, *flags, "--", "sh", "e2e.sh")
+    assert code == 1, said
+    assert sorted(re.findall(r"Name: +(.*)", said)) == [
+        "acknowledged:POST /orders/book:invoices:missing",
+        "acknowledged:POST /orders/book:orders:doubled",
+        "serial:POST /coupons/*+POST /coupons/*:credits",
+    ], said
+    assert re.search(r"compose.override.yml.*db +postgres .* as shop.*migrate +runs once", said, re.DOTALL)
+    assert sorted(os.listdir(shop / "app")) == ["Dockerfile", "store.py"]
+    pages = [it.read_text() for it in (shop / "reports").rglob("*") if it.suffix in (".html", ".json")]
+    assert pages and not any("open-sesame" in text for text in (said, *pages))
+
+
+def test_the_twin_passes_with_two_commands(explore, listener):
+    listener.close()
+    code, said = explore("app.toml", "order", "redeem+redeem", "--faults=lose-reply", FIXED="True")
+    assert code == 0, said
+    assert "it changes invoices, orders" in said and "it changes coupons, credits" in said
+
+
+def test_a_port_that_is_held_gets_one_line_and_no_call(explore, listener):
+    code, said = explore("compose.yml", "--", "sh", "e2e.sh")
+    assert code == 64 and re.search(r"\ncrosswind: port \d+, which api publishes, is in use.*\n$", said), said
+    listener.setblocking(False)
+    with pytest.raises(BlockingIOError):
+        listener.accept()
