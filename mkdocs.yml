@@ -61,6 +61,7 @@ nav:
       - docs/verdicts.md
       - docs/searches.md
       - docs/rules.md
+      - docs/stores.md
       - docs/alternatives.md
       - docs/found.md
       - docs/benchmarks/README.md
