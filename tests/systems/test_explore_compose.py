@@ -59,7 +59,7 @@ def test_a_recorded_script_shows_a_doubled_row_a_lost_job_and_a_race(explore, sh
         "serial:POST /coupons/*+POST /coupons/*:credits",
     ], said
     assert re.search(r"compose.override.yml.*db +postgres .* as shop.*migrate +runs once", said, re.DOTALL)
-    assert sorted(os.listdir(shop / "app")) == ["Dockerfile", "store.py"]
+    assert sorted(it.name for it in (shop / "app").iterdir()) == ["Dockerfile", "store.py"]
     pages = [it.read_text() for it in (shop / "reports").rglob("*") if it.suffix in (".html", ".json")]
     assert pages and not any("open-sesame" in text for text in (said, *pages))
 
