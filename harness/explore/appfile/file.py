@@ -278,7 +278,7 @@ def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
         raise PlanError(
             f"roles.{name!r}: choose a name of letters, digits, - and _, but not {', '.join(_TAKEN)}"
         )
-    table = said if isinstance(said, dict) else {"store": said}
+    table: dict[str, Any] = said if isinstance(said, dict) else {"store": said}
     is_address = re.search(r"://|:\d|^external$", str(table.get("store")), re.IGNORECASE)
     if is_address or (table.keys() & {"external", "url", "host", "address"} and "run" not in table):
         raise PlanError(f"{key}: this names a server that runs already. {LOAD_A_DUMP}")

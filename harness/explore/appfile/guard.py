@@ -40,9 +40,9 @@ def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
                     f" ${variable(role)}_URL, or ${variable(role)} for host and port. {LOAD_A_DUMP}"
                 )
     for key, text in scripts.items():
-        for name, role in file.services.items():
-            found = re.search(rf"(localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\]):{role.port}\b", text)
-            if found and role.port not in (*file.entries.values(), *file.kept_ports):
+        for name, service in file.services.items():
+            found = re.search(rf"(localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\]):{service.port}\b", text)
+            if found and service.port not in (*file.entries.values(), *file.kept_ports):
                 raise PlanError(
                     f"{file.path}: {key}: {found[0]} is not the copy of {name} that Crosswind starts, and may be"
                     f" your own; write ${variable(name)}"

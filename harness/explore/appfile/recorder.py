@@ -17,11 +17,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from http.client import HTTPResponse
 from threading import Thread
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import aiohttp
 from aiohttp import web
-from yarl import URL
 
 from crosswind.harness.explore.appfile.replay import BROKEN, READS, Request, status_of
 from crosswind.harness.explore.state import Fact, Masks, Snapshot, State, Stores
@@ -141,7 +140,7 @@ class Recorder:
         for role, listeners in self._listeners.items():
             server = web.Application(client_max_size=MOST_BODY_BYTES)
             server.router.add_route("*", "/{path:[^\0]*}", partial(self._handle, role))
-            limits = {"max_line_size": 2**16, "max_field_size": 2**16}
+            limits: dict[str, Any] = {"max_line_size": 2**16, "max_field_size": 2**16}
             runner = web.AppRunner(
                 server, access_log=None, auto_decompress=False, shutdown_timeout=0.01, **limits
             )
@@ -257,7 +256,7 @@ class Recorder:
 
     async def _tunnel(self, request: Request, incoming: web.Request) -> web.StreamResponse:
         """Pass on the messages of a WebSocket, so that the page works."""
-        url = URL(f"http://{self._addresses[request.role]}{request.target}", encoded=True)
+        url = f"http://{self._addresses[request.role]}{request.target}"
         headers = [it for it in request.headers if not it[0].lower().startswith("sec-websocket")]
         protocols = incoming.headers.get("Sec-WebSocket-Protocol", "").replace(",", " ").split()
         async with (

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import process_tree
@@ -24,7 +25,7 @@ from crosswind.system.servers import MySQL, Postgres, Redis, Stub
 _POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _STUB_PORT = 15432, 13306, 16379, 18099
 
 
-def system(file: AppFile, url: str = "") -> object:
+def system(file: AppFile, url: str = "") -> Any:
     """Return what `crosswind.start` takes. url: the recorder's. Raises PlanError."""
     roles = {
         name: _store(name, role, file.here)
