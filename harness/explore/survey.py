@@ -30,13 +30,13 @@ def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bo
     return runs
 
 
-def note_strangers(runner: Runner, result: Exploration) -> None:
-    """Enter the calls to servers that are no role."""
+def note_strangers(runner: Runner, result: Exploration, other_remedy: str = "") -> None:
+    """Enter the calls to servers that are no role. other_remedy: for a search that takes no `External` role"""
     for role, address in runner.strangers:
         remedy = f'make it one with crosswind.External("{address}"), and give {role} its {{placeholder}}'
         if address.startswith(("/", "@")):
             remedy = "make it one with crosswind.External, and reach it by TCP"
         elif runner.is_in_containers:
             remedy = "add a service in its place in a second Compose file, or allow this gap"
-        said = f"{role} calls {address}, which is no role, so no fault reaches that link; {remedy}"
+        said = f"{role} calls {address}, which is no role, so no fault reaches that link; {other_remedy or remedy}"
         result.note_gap(role, address, said)

@@ -54,6 +54,7 @@ from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
 CASES = "cases"
+_REMEDY = 'add a store or a "stub" to the roles, and give the caller its address'
 Recorder = Callable[[App, Stores, Account], Sequence[Case]]
 
 
@@ -197,7 +198,7 @@ class _Search:
             result.finished = True
         finally:
             result.warnings += [f"a job has ended early: {it}" for it in dict.fromkeys(self.jobs.problems)]
-            note_strangers(runner, result)
+            note_strangers(runner, result, _REMEDY)
         found = {name for it in result.findings for name in it.names}
         if gone := [it for it in runner.rules.known if it not in found]:
             result.note(f"listed as known, but not found in this exploration: {', '.join(gone)}")
@@ -232,6 +233,7 @@ class _Search:
                 finally:
                     progress.record_suspects()
                     whole.note(*expected.comparison.unjudged, *runner.bench.stores.notes)
+                    whole.note(*(f"`{it}` is not judged since a timer writes it" for it in sorted(runner.bench.timers)))
                     whole.masks = sorted({*whole.masks, *expected.comparison.masks.listed()})
                     self._merge(result, entry)
             except (NotJudged, StoreError, Crashed, FailsWithoutFault) as error:

@@ -22,6 +22,8 @@ from crosswind.reports.exploration.result import Message
 _WORKER_QUIET_S, _FIRST_QUIET_S, _POLL_S = 1.3, 0.3, 0.02
 # How long work may be late after a fault, if some goes on after the reply, and if none was seen to.
 _LATE_WITHIN_S, _WITHIN_S = 5.0, 0.1
+# How long, and how often, the keys of idle workers are watched.
+_IDLE_S, _IDLE_LOOKS = 2.2, 11
 # How much longer a state that never stops changing is watched.
 _RESTLESS_S = 5.0
 
@@ -41,6 +43,7 @@ class Bench:
     """The stores and the programs of a cluster.
 
     is_late: whether work goes on after replies. gap_s: the longest pause that was seen within such work
+    timers:  the keys that expire and change without any action, such as the locks of workers. No state has them
     """
 
     def __init__(self, app: App, rules: Rules, traffic: Traffic, stack: ExitStack) -> None:
@@ -54,6 +57,14 @@ class Bench:
             rules.prepare(app)
             time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._has_worker else 0))
         self.stores = stack.enter_context(Stores(found, folders=[files]))
+        self.timers: set[str] = set()
+        if self._has_worker and "redis" in self.kinds.values():
+            for _ in range(_IDLE_LOOKS):
+                time.sleep(_IDLE_S / _IDLE_LOOKS)
+                self.timers |= {it.table for it in self.stores.read() if it.expires}
+
+    def read(self) -> State:
+        return tuple(it for it in self.stores.read() if it.table not in self.timers)
 
     @property
     def quiet_s(self) -> float:
@@ -120,7 +131,7 @@ class Bench:
         patience: returns how long a state that may be the last must stay. None: work is missing, and gets within_s
         """
         self.app.settle()
-        state, began_s = self.stores.read(), time.monotonic()
+        state, began_s = self.read(), time.monotonic()
         changed_s = began_s
         while True:
             stay_s, now_s = patience(state), time.monotonic()
@@ -130,7 +141,7 @@ class Bench:
             if now_s >= min(until_s, began_s + within_s + self.quiet_s + _RESTLESS_S):
                 return state
             time.sleep(_POLL_S)
-            before, state = state, self.stores.read()
+            before, state = state, self.read()
             if _work(state) != _work(before):
                 if not within_s:  # no fault has delayed it
                     self.is_late, self.gap_s = True, max(self.gap_s, time.monotonic() - changed_s)

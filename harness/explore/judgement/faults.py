@@ -100,7 +100,7 @@ class UnderFault:
         # After a restart, each connection of a pool may fail once.
         for _ in range(_MOST_FAILURES if self._point.fault == "restart" else 2):
             again = self._bench.perform(self._action)
-            if again.answer is not Answer.ERROR or self._comparison.view(self._bench.stores.read()) != left:
+            if again.answer is not Answer.ERROR or self._comparison.view(self._bench.read()) != left:
                 break
         retried = self._settle(ends, 0.0, may_be_undone=False)
         matches = [self._comparison.match(retried, it) for it in ends]
