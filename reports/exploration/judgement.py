@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
@@ -181,7 +182,14 @@ def _exchanges(trial: Trial) -> list[str]:
     """Return a line for each exchange around the fault."""
     faults = {it.exchange: it.fault for it in trial.messages if it.fault}
     last = {it.exchange: it for it in trial.messages}
-    shown = [it for it in last.values() if it.exchange in faults or not (it.routine or it.is_repeat)]
+    # What comes again and again is a poll or a timer, and would hide the rest.
+    counts = Counter((it.source, it.label) for it in last.values())
+    shown = [
+        it
+        for it in last.values()
+        if it.exchange in faults
+        or not (it.routine or it.is_repeat or (counts[it.source, it.label] > 4 and it.source != "client"))
+    ]
     struck = next((at for at, it in enumerate(shown) if it.exchange in faults), 0)
     start = max(0, struck - _MOST_STEPS // 2)
     width = max((len(it.source + it.target) + 4 for it in shown), default=0)

@@ -233,7 +233,12 @@ class _Search:
                 finally:
                     progress.record_suspects()
                     whole.note(*expected.comparison.unjudged, *runner.bench.stores.notes)
-                    whole.note(*(f"`{it}` is not judged since a timer writes it" for it in sorted(runner.bench.timers)))
+                    whole.note(
+                        *(
+                            f"`{it}` is not judged since a timer writes it"
+                            for it in sorted(runner.bench.timers)
+                        )
+                    )
                     whole.masks = sorted({*whole.masks, *expected.comparison.masks.listed()})
                     self._merge(result, entry)
             except (NotJudged, StoreError, Crashed, FailsWithoutFault) as error:

@@ -22,7 +22,7 @@ from crosswind.reports.exploration.result import Message
 _WORKER_QUIET_S, _FIRST_QUIET_S, _POLL_S = 1.3, 0.3, 0.02
 # How long work may be late after a fault, if some goes on after the reply, and if none was seen to.
 _LATE_WITHIN_S, _WITHIN_S = 5.0, 0.1
-# How long, and how often, the keys of idle workers are watched.
+# How long, and how often, idle workers are watched.
 _IDLE_S, _IDLE_LOOKS = 2.2, 11
 # How much longer a state that never stops changing is watched.
 _RESTLESS_S = 5.0
@@ -44,6 +44,7 @@ class Bench:
 
     is_late: whether work goes on after replies. gap_s: the longest pause that was seen within such work
     timers:  the keys that expire and change without any action, such as the locks of workers. No state has them
+    idle:    the messages that came without any action
     """
 
     def __init__(self, app: App, rules: Rules, traffic: Traffic, stack: ExitStack) -> None:
@@ -58,10 +59,11 @@ class Bench:
             time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._has_worker else 0))
         self.stores = stack.enter_context(Stores(found, folders=[files]))
         self.timers: set[str] = set()
-        if self._has_worker and "redis" in self.kinds.values():
-            for _ in range(_IDLE_LOOKS):
-                time.sleep(_IDLE_S / _IDLE_LOOKS)
-                self.timers |= {it.table for it in self.stores.read() if it.expires}
+        traffic.begin()
+        for _ in range(_IDLE_LOOKS if self._has_worker else 0):
+            time.sleep(_IDLE_S / _IDLE_LOOKS)
+            self.timers |= {it.table for it in self.stores.read() if it.expires}
+        self.idle = traffic.read() if self._has_worker else []
 
     def read(self) -> State:
         return tuple(it for it in self.stores.read() if it.table not in self.timers)

@@ -31,6 +31,9 @@ _BY_THE_LINK = (
 )
 _AT_A_READ = "this exchange changes nothing, so one lost reply and one error stand for its other faults"
 _SAME_CRASH = "a crash before a request leaves what a crash after the exchange before it leaves"
+# A script that polls may have the same name when it takes a job, so more than the first is tried.
+_TIMER_TRIALS = 3
+_AT_A_TIMER = "an exchange that idle workers have too is tried only a few times"
 _PATIENT = "the caller was seen to keep waiting on this link, while other requests were served"
 
 
@@ -96,11 +99,13 @@ class FaultSearch(Explorer):
     def _survey(self, selection: Selection) -> list[Point]:
         _, *self._usual = (it.messages for it in survey(self._runner, self._result, self._progress))
         seen = [it for run in self._usual for it in run]
-        polls = {name_of(it) for it in seen if it.is_repeat}
+        idle = self._cases.bench.idle
+        self._timers = {name_of(it): it.is_repeat or it.routine for it in idle}
+        polls = {name_of(it) for it in (*seen, *idle) if it.is_repeat}
         points = selection.plan(self._usual, self._runner.immortal(), self._result.account, (), polls)
         if selection.is_single:
             return points
-        why_not = _thinning(points, seen, self._cases.bench.kinds, is_thinned=self._is_thinned)
+        why_not = _thinning(points, seen, idle, self._cases.bench.kinds, is_thinned=self._is_thinned)
         for point in filter(why_not, points):
             self._result.account.leave_out(FAULTS, point, why_not(point), Effect.NONE)
         # A caller that does not give up on a hang does not on a late reply either, so the hangs come first.
@@ -150,7 +155,12 @@ class RaceSearch(RaceExplorer):
 
 
 def _thinning(
-    points: Sequence[Point], seen: Sequence[Message], stores: Collection[str], *, is_thinned: bool
+    points: Sequence[Point],
+    seen: Sequence[Message],
+    idle: Sequence[Message],
+    stores: Collection[str],
+    *,
+    is_thinned: bool,
 ) -> Callable[[Point], str]:
     """Return a function that tells why a point needs no trial, if it does not."""
     replies = [it for it in seen if it.side == "reply" or it.one_way]
@@ -159,6 +169,8 @@ def _thinning(
         for it in replies
         if not (it.harmless or it.routine)
     }
+
+    timers = {*map(name_of, idle)}
 
     def is_write(point: Point) -> bool:
         return (point.source, point.target, point.request) in writes
@@ -170,10 +182,16 @@ def _thinning(
     def why_not(point: Point) -> str:
         if point.source == CLIENT and point.target not in stores:
             return _OWN_REQUEST
+        is_idle = (point.source, point.target, *point.message) in timers
+        if is_idle and point.nth > (_TIMER_TRIALS if is_write(point) else 1):
+            return _AT_A_TIMER
         if not is_thinned:
             return ""
-        if point.fault == "crash" and point.before:
-            return _SAME_CRASH
+        if is_idle and point.fault not in ("lose-reply", *_ONCE_A_LINK):
+            return _AT_A_TIMER
+        return _SAME_CRASH if point.fault == "crash" and point.before else why_alike(point)
+
+    def why_alike(point: Point) -> str:
         if point.fault in _ONCE_A_LINK or (point.fault in SILENCES and not is_write(point)):
             return "" if chosen[point.fault, point.link] is point else _BY_THE_LINK
         return "" if is_write(point) or point.fault in ("lose-reply", "error-reply") else _AT_A_READ

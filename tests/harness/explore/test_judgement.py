@@ -108,6 +108,7 @@ def test_a_session_alone_is_vacuous_and_state_in_memory_is_unknown():
     assert judged("remembers", "lose-reply", Rules(restart=["api"])).exit_code == 0
 
 
+@pytest.mark.long
 def test_jobs_find_the_same():
     result = judged("swallows sound", "lose-request,lose-reply", jobs=2)
     assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES] and not result.warnings

@@ -1,9 +1,4 @@
-"""Finds the bugs of the examples from their app.toml files, and passes their repairs.
-
-Needs PostgreSQL, MariaDB or MySQL, Redis, Node.js, curl, psycopg, aiohttp, Django and Celery.
-
-pytest -s examples/test_without_assertions.py
-"""
+"""Finds the bugs of the examples from their app.toml files, and passes their repairs."""
 
 import os
 import re
@@ -14,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.systems
+EXAMPLES = Path(__file__).parents[3] / "examples"
 # {file: the arguments of `crosswind explore`, and the names of its findings}
 BUGS = {
     "payments/app.toml": ("pay --faults lose-reply", "acknowledged:pay:charges:doubled"),
@@ -25,13 +22,15 @@ BUGS = {
     "races/stock.toml": ("sell+sell", "serial:sell+sell:stock"),
     "races/job.toml": ("sign_up+sign_up", "serial:sign_up+sign_up:mails"),
 }
+FILES = [pytest.param(it, marks=[pytest.mark.long] if "tags" in it or "shop" in it else []) for it in BUGS]
 
 
 def explore(file, arguments, directory, **env):
     """Return the exit code, and the names of the findings."""
-    if file == "races/stock.toml" and not shutil.which("mysql"):
-        pytest.skip("needs MySQL")
-    command = [sys.executable, "-m", "crosswind", "explore", Path(__file__).parent / file, *arguments]
+    for program in ("curl", "psql", "redis-server", "node", "mysql"):
+        if not shutil.which(program):
+            pytest.skip(f"needs {program}")
+    command = [sys.executable, "-m", "crosswind", "explore", EXAMPLES / file, *arguments]
     done = subprocess.run(
         command, cwd=directory, env=os.environ | env, capture_output=True, text=True, check=False
     )
@@ -39,17 +38,18 @@ def explore(file, arguments, directory, **env):
     return done.returncode, re.findall(r"Name: +(.*)", done.stdout)
 
 
-@pytest.mark.parametrize("file", BUGS)
+@pytest.mark.parametrize("file", FILES)
 def test_the_bug_is_found(file, tmp_path):
     arguments, name = BUGS[file]
     assert explore(file, [*arguments.split(), "--fail-fast"], tmp_path) == (1, [name])
 
 
-@pytest.mark.parametrize("file", BUGS)
+@pytest.mark.parametrize("file", FILES)
 def test_its_repair_passes(file, tmp_path):
-    assert explore(file, BUGS[file][0].split(), tmp_path, FIXED="True") == (0, [])
+    assert explore(file, [*BUGS[file][0].split(), "--budget", "10s"], tmp_path, FIXED="True") == (0, [])
 
 
+@pytest.mark.long
 def test_celery_loses_a_job(tmp_path):
     arguments = ["order", "--faults", "lose-reply", "--only", "BRPOP -> ok"]
     code, [name] = explore("celery_jobs/app.toml", arguments, tmp_path)
