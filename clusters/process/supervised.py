@@ -61,9 +61,12 @@ class Supervised(HasDisks):
         if trouble is None and self._has_started:
             trouble = host.told_to_end(facts["code"])
         if trouble is None:
-            self.exits.append(facts | {"why": host.last_line(host.output(self._data_dir / node))})
+            self.exits.append(facts | {"why": self._last_line(node)})
         else:
             self._fail(ClusterError(f"{node} ended: {trouble}"))
+
+    def _last_line(self, node: str) -> str:
+        return host.last_line(host.output(self._data_dir / node))
 
     def _blame(self, facts: Facts) -> str | None:
         """Return why the node's machine is to blame for an exit, if it is."""

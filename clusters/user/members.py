@@ -12,7 +12,6 @@ from typing import Any
 from crosswind.clusters.disks.of_nodes import STAYS_S
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
-from crosswind.clusters.machine import host
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.base import MISTAKES
 from crosswind.clusters.user.clients.client import describe
@@ -61,7 +60,7 @@ class Members(Roles):
         await self._start_node(name)
         if await self._answers(name, STAYS_S):
             return {"runs": True, "said": ""}
-        said = host.last_line(host.output(self._data_dir / name)) if not await self._runs(name) else ""
+        said = self._last_line(name) if not await self._runs(name) else ""
         await self.kill([name], lose_unsynced=False)
         return {"runs": False, "said": said or "it does not answer"}
 

@@ -22,7 +22,7 @@ from crosswind.clusters.machine.supervisor_client import last_lines
 from crosswind.clusters.process.supervised import Supervised
 from crosswind.clusters.user.base import Described, accepts
 from crosswind.clusters.user.clients.client import describe
-from crosswind.clusters.user.starting import Output, checked, command_of
+from crosswind.clusters.user.starting import LOGS, Output, checked, command_of
 from crosswind.system.description import Hook
 from crosswind.system.interface import Node
 from crosswind.system.program import PlaceholderError
@@ -49,6 +49,7 @@ class Roles(Described, Supervised):
         self._empty = set(self.nodes)  # those whose directories have no files yet
         self._given: dict[str, list[str]] = {}  # {node: the files that its first start has asked for}
         self._outputs = {name: Output(self._data_dir / name) for name in self.nodes}
+        self._earlier: dict[str, dict[str, int]] = {}  # {node: the sizes of its logs before its last start}
         self._down: set[str] = set()  # those that a fault has ended
         self._was_ready: set[str] = set()
         self._unready: set[str] = set()  # since they have ended by themselves
@@ -173,6 +174,11 @@ class Roles(Described, Supervised):
         else:
             super()._note_exit(facts)
 
+    def _last_line(self, node: str) -> str:
+        """Leave out earlier starts, since a crash of theirs would be taken for the reason of this exit."""
+        logs, earlier = host.output(self._data_dir / node), self._earlier.get(node, {})
+        return host.last_line([text[earlier.get(log, 0) :] for log, text in zip(LOGS, logs, strict=True)])
+
     async def _restart(self, name: str) -> None:
         await asyncio.sleep(RESTART_S)
         try:
@@ -227,7 +233,7 @@ class Roles(Described, Supervised):
         command = command_of(how, first=node.first_start, is_root=self._is_root(name))
         env = {key: str(value) for key, value in how.env.items()}
         self.on_start({**how.files, "env": env, "command": command})
-        written = self._outputs[name].sizes()
+        written = self._earlier[name] = self._outputs[name].sizes()
         self._down.discard(name)
         facts = await self._spawn(name, command, env)
         if facts["pid"] != facts["was_pid"]:

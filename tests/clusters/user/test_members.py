@@ -203,6 +203,35 @@ def test_a_new_member_that_is_left_behind_is_a_finding_only_if_it_was_accepted(t
         asyncio.run(add(Refusing))
 
 
+class EndsOtherwise(Club):
+    """Its first start reports a crash, and a later one ends for another reason."""
+
+    ready = "up"
+
+    def start(self, node: Node, nodes: Sequence[Node]) -> list[str]:
+        first = "echo 'panic: old' >&2; echo up; exec sleep 60"
+        return ["sh", "-c", first if node.first_start else f"echo '{self.reason}'; exit 1"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reason", ["no node id", "panic: new"])
+def test_an_exit_quotes_only_the_last_start(reason: str, tmp_path: Path) -> None:
+    async def restart() -> str:
+        cluster = SystemCluster(
+            type("Ends", (EndsOtherwise,), {"reason": reason}), 1, NAMES, data_dir=tmp_path
+        )
+        await cluster.start()
+        try:
+            await cluster.kill(["node-1"], lose_unsynced=False)
+            with pytest.raises(ClusterError, match="while starting"):
+                await cluster.start_nodes(["node-1"])
+            return cluster.exits[0]["why"]
+        finally:
+            await cluster.stop()
+
+    assert asyncio.run(restart()) == reason
+
+
 def test_only_systems_that_say_how_have_this_fault() -> None:
     class Closed:
         remove = members = None
