@@ -9,12 +9,24 @@ validation:
   anchors: warn
 hooks: [scripts/docs_site.py]
 theme:
-  name: mkdocs
-  color_mode: auto
-  highlightjs: false # it would be loaded from another site
+  name: material
+  font: false # it would be loaded from another site
+  features: [content.code.copy, navigation.footer, navigation.top, search.highlight]
+  palette:
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: blue grey
+      toggle: { icon: material/weather-night, name: Switch to dark mode }
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: blue grey
+      toggle: { icon: material/weather-sunny, name: Switch to light mode }
 markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
   - toc:
       permalink: true
+      toc_depth: 3
 plugins:
   - search
   - mkdocstrings:
@@ -25,6 +37,7 @@ plugins:
             extensions: [scripts/docs_site.py:ListArguments]
             filters: ["!^_"]
             merge_init_into_class: true
+            heading_level: 3
             members_order: source
             separate_signature: true
             show_bases: false
@@ -56,11 +69,13 @@ nav:
       - docs/crash-points.md
       - docs/power-loss.md
       - docs/node-logs.md
+      - docs/by-hand.md
       - docs/dev-container.md
   - Explanations:
       - docs/verdicts.md
       - docs/searches.md
       - docs/rules.md
+      - docs/network-faults.md
       - docs/stores.md
       - docs/alternatives.md
       - docs/found.md
@@ -80,6 +95,7 @@ nav:
           - docs/workloads.md
           - docs/logs.md
           - docs/faults.md
+          - docs/schedules.md
           - docs/systems.md
       - Histories:
           - docs/judging.md

@@ -160,6 +160,7 @@ class Start:
         def start(self, node, nodes):
             return crosswind.Start(["mydb", "mydb.conf"], files={"mydb.conf": f"listen {node.listen['http']}"})
 
+    command: the program and its arguments
     env:   environment variables, besides those of the harness
     files: {name: content}, written into the node's directory before its first start only, since some systems
            rewrite their configuration

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import re
 from pathlib import Path
+from textwrap import dedent
 
 import pytest
 
@@ -15,6 +18,7 @@ from crosswind.harness.plugin.options import OPTIONS
 from crosswind.nemesis import NEMESES
 from crosswind.system import SYSTEMS
 from crosswind.system.orchestrator.mutants import MUTANTS
+from crosswind.workloads import WORKLOADS
 from scripts.pages import PAGES
 
 ROOT = Path(__file__).parent.parent
@@ -99,3 +103,23 @@ def test_the_track_record_is_of_the_bugs_there_are() -> None:
     page = (ROOT / "docs" / "benchmarks" / "track-record.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| ([A-Z]\d\d) \| (.*?) \|", page, re.MULTILINE)
     assert rows == [(mutant.id, mutant.summary) for mutant in MUTANTS.values()]
+
+
+def test_every_workload_is_listed_with_its_methods() -> None:
+    page = (ROOT / "docs/workloads.md").read_text(encoding="utf-8").partition("## The client's methods")[2]
+    for name, workload in WORKLOADS.items():
+        if not workload.needs:  # else only the orchestrator has it
+            (row,) = re.findall(rf"^\| `{name}` \| (.*) \|$", page, re.MULTILINE)
+            for method in workload.methods | workload.optional:
+                assert f"`{method}(" in row, (name, method)
+
+
+def test_the_manual_stays_short():
+    pages = [page for page in ROOT.glob("docs/*.md") if page.name != "found.md"]
+    assert sum(len(page.read_text(encoding="utf-8").split()) for page in pages) <= 42_000
+
+
+@pytest.mark.parametrize("name", crosswind.__all__)
+def test_each_exported_name_has_an_example(name):
+    example = re.search(r"\n\n((?: {4}.*\n*)+)", inspect.getdoc(getattr(crosswind, name)))
+    assert example and ast.parse(dedent(example[1])).body
