@@ -192,7 +192,7 @@ def _faults(measured: Measured, finding: Finding) -> Iterator[str]:
 def workloads_page() -> str:
     """Return the page with its first table as it should be."""
     rows = [f"| `{name}` | {one.use} | {one.finds} | {one.proves} |\n" for name, one in WORKLOADS.items()]
-    table = "| `--workload` | for | finds | a *yes* means |\n|---|---|---|---|\n" + "".join(rows)
+    table = "| `--workload` | for | finds | a PASS means |\n|---|---|---|---|\n" + "".join(rows)
     text = (DOCS / "workloads.md").read_text(encoding="utf-8")
     return re.sub(r"(^\|.*\n)+", lambda _: table, text, count=1, flags=re.MULTILINE)
 
@@ -210,7 +210,7 @@ def faults_table() -> str:
 
 
 def _support(way: str, name: str) -> str:
-    answers = {"yes": Least, "if it has leaders": Led, "if it says how": Most}
+    answers = {"yes": Least, "with `leads`": Led, "with methods": Most}
     return next((answer for answer, system in answers.items() if name in faults(way, system)), "")
 
 

@@ -18,7 +18,7 @@ from crosswind.nemesis.does import About
 
 MARKER = re.compile(r"^(<!-- table: (\w+)(?: of (\S+))? -->\n)(?:\|.*\n)*", re.MULTILINE)
 # The help lists all faults or workloads, which have tables of their own.
-_LIST = re.compile(r"(?<=, )(?:[a-z-]+, ){9,}[a-z-]+")
+_LIST = re.compile(r"([a-z-]+, [a-z-]+, )(?:[a-z-]+, ){7,}(?!or\b)[a-z-]+")
 # The line of a docstring that explains arguments, as in "only, skip: a text".
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +(.*(?:\n +\S.*)*)", re.MULTILINE)
 
@@ -49,7 +49,7 @@ def flags(name: str) -> Iterator[Sequence[str]]:
         if action.option_strings and action.help != argparse.SUPPRESS:
             flag = next(it for it in action.option_strings if it.startswith("--"))
             takes = f" {action.metavar}" if action.metavar else ""
-            yield f"`{flag}{takes}`", _LIST.sub("…", (action.help or "").replace("%%", "%"))
+            yield f"`{flag}{takes}`", _LIST.sub(r"\1…", (action.help or "").replace("%%", "%"))
 
 
 def arguments(name: str) -> Iterator[Sequence[str]]:

@@ -49,7 +49,15 @@ class Compacted(Exception):
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault of a system that runs already, as commands of a shell.
+    """A fault of a system that runs already, given as shell commands.
+
+    Put it into the `faults` of a system's class, under the name of its kind.
+
+        kill = crosswind.Fault(
+            do="ssh {host} systemctl kill -s KILL mydb",
+            undo="ssh {host} systemctl start mydb",
+            proof="ssh {host} '! pidof mydb'",
+        )
 
     do, undo: begin and end the fault
     proof:    succeeds while the fault is in force, and fails otherwise

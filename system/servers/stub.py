@@ -14,7 +14,12 @@ from crosswind.system.interface import Node
 
 
 class Stub:
-    """An HTTP server at http://{ROLE} that answers each POST, PUT, PATCH and DELETE with 200, and notes the call.
+    """A role that stands in for another company's API. It answers each call that writes with 200, and notes it.
+
+    Other roles reach it by the placeholder of its name, here at http://{provider}.
+
+        class Shop(crosswind.System):
+            roles = {"provider": crosswind.Stub()}
 
     files: a folder. The file at a request's path is the reply, also to a GET; without one, the reply is {}
     """

@@ -66,14 +66,18 @@ class Case:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rules:
-    """The options of a judgement by the stores.
+    """The options of a judgement by the stores, with which a scenario needs no assertions.
 
-    prepare:   fills the stores, once for each cluster
-    ignore:    regular expressions for the tables, columns and keys that are not judged
+        rules = crosswind.Rules(prepare=add_an_order, ignore=["audit_log"])
+        crosswind.explore(Shop, pay, judge=rules)
+
+    prepare:   a function of `app` that fills the stores, once for each cluster
+    ignore:    regular expressions for what is not judged: a part of a table's name, a column, or table.column
     cache:     regular expressions for the tables and keys whose rows may be absent, but not different
     restart:   the roles that keep state in their memory, and are therefore restarted with each reset
-    quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned
-    within_s:  how long work may be late after a fault. None: it is learned
+    quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned,
+               and with a worker at least 1.3
+    within_s:  how long work may be late after a fault. None: 5, if work goes on after the reply
     timeout_s: how long an action may wait for its reply
     known:     the names of the findings that do not fail the exploration
     """

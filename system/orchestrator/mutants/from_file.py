@@ -1,4 +1,20 @@
-"""Mutants from a user's own Python file, given as FILE.py:VARIABLE."""
+"""Mutants from a user's own Python file, given as FILE.py:VARIABLE.
+
+A mutant replaces one method. With this in bugs.py, `--mutant bugs.py:figure_8` plants one:
+
+    from crosswind.system.orchestrator.mutants import Mutant, Place
+
+    def any_term(self, index):
+        return True
+
+    figure_8 = Mutant(
+        id="M1",
+        name="figure-8",
+        summary="entries of earlier terms are committed by counting",
+        seen_in=(),
+        place=Place("crosswind.system.orchestrator.raft.node:RaftNode", "may_commit", any_term),
+    )
+"""
 
 from __future__ import annotations
 
