@@ -1,4 +1,4 @@
-"""The README and the tutorials do what they say. `.ci/run wheel examples` runs their blocks in order, from the wheel."""
+"""The README and the tutorials do what they say. `.ci/run wheel examples` runs their blocks from the wheel."""
 
 import os
 import re
