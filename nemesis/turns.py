@@ -12,7 +12,7 @@ from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Nemesis, Step
 from crosswind.nemesis.network.partition import Partition
 from crosswind.nemesis.network.splits import SPLITS
-from crosswind.nemesis.pairs import SAME, Pair, is_fragile, kinds_in
+from crosswind.nemesis.pairs import SAME, Pair, is_fragile, kinds_in, takes_away
 from crosswind.nemesis.process.clock import JUMP, JUMP_WEIGHTS, Clock
 
 # Draws a schedule of one kind of fault: (its word, a seed, whether to begin with a failover).
@@ -78,9 +78,9 @@ class Turns:
                 drawn.append(self.next(word, long=long[at]))
             halves.append(drawn[-1])
         first = halves[0].inject
-        # Few drawn jumps go back, and fewer by the right time. So a restart meets such a jump first.
-        restarts = pair.on == SAME and declared(faults[1]).restarts
-        if restarts and first.target.startswith(JUMP) and pair not in self._were_set_back:
+        # Few drawn jumps go back, and fewer by the right time. So a restart or a cut meets such a jump first.
+        is_away = pair.on == SAME and takes_away(declared(faults[1]))
+        if is_away and first.target.startswith(JUMP) and pair not in self._were_set_back:
             self._were_set_back.add(pair)
             options = {**first.options, "jump_ms": -self._rng.randint(*BACK_MS)}
             halves[0] = replace(halves[0], inject=replace(first, options=options), earliest_s=PAST_S)
@@ -99,7 +99,7 @@ def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple
 
 def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_first: bool) -> bool:
     """Return whether a fault is weak, or a cut that could cost a majority beside a fault that loses data."""
-    if inject.nemesis == Clock.name and is_first and declared(faults[1]).restarts:
+    if inject.nemesis == Clock.name and is_first and takes_away(declared(faults[1])):
         return not inject.target.startswith(JUMP)
     is_minority = inject.target == "halves" and is_first and pair.on == SAME
     is_wide = inject.target in (*SPLITS, "cut-one-link") and not is_minority

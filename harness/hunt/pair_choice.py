@@ -43,8 +43,9 @@ class PairChooser:
     ) -> Iterator[Pair]:
         """Yield each two faults in one of their ways, as if each were tried as soon as it is yielded.
 
-        The seed decides among equals, by the weights of the halves. While a crash of the same node is untried during
-        some class of fault, two pairs of three are such: recovery runs least in everyday use, and never under a fault.
+        The seed decides among equals, by the weights of the halves. While a crash or a cut of the same node is untried
+        during some class of fault, two pairs of three are such. After a crash the node must recover under the fault,
+        which it never does in everyday use. After a cut it must notice, under the fault, that it no longer leads.
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
         does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
@@ -59,7 +60,9 @@ class PairChooser:
                 tries.update(dict.fromkeys(kin[pair], self._tries[str(pair)]))
         drawn = {it: rng.expovariate(weights[it.first] * weights[it.second] + 1e-9) for it in pairs}
         named = {it for it in pairs if any(_is_way_of(it, asked) for asked in self._space.asked_pairs)}
-        crashes = {it for it in pairs if (it.when, it.on) == (DURING, SAME) and _is_crash(does[it.second])}
+        urgent = {
+            it for it in pairs if (it.when, it.on) == (DURING, SAME) and _is_crash_or_cut(does[it.second])
+        }
         heaviest = {
             sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
         }
@@ -68,7 +71,7 @@ class PairChooser:
         for turn in itertools.count(1):
             fresh = [it for it in left if it in named and not tries[it]]
             if turn % 3 and not fresh:
-                fresh = [it for it in left if it in crashes and not tries[kin[it][-1]]]
+                fresh = [it for it in left if it in urgent and not tries[kin[it][-1]]]
                 first = min((places[sorts[it.first]] for it in fresh), default=0)
                 fresh = [it for it in fresh if places[sorts[it.first]] == first]
             if not left:
@@ -82,5 +85,5 @@ def _is_way_of(way: Pair, asked: Pair) -> bool:
     return asked in (way, way._replace(on=""))
 
 
-def _is_crash(does: Does) -> bool:
-    return does.outage and "unsynced" in does.harms
+def _is_crash_or_cut(does: Does) -> bool:
+    return "unsynced" in does.harms if does.outage else does.deposes
