@@ -269,7 +269,9 @@ class Chooser:
         nodes = self._nodes(rng, "pairs", fitting)
         room_s, turns, round_s = self._room_s(nodes, most_s), list[str](), 0.0
         weights = {
-            fault: self._fault_weight(fault, nodes) * (USUAL if self._is_due(fault) else 1)
+            fault: self._fault_weight(fault, nodes)
+            * (USUAL if self._is_due(fault) else 1)
+            / math.sqrt(self._cost(fault, nodes))
             for fault, count in possible
             if count == nodes
         }
