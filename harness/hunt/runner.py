@@ -81,7 +81,7 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     if run is None or outcome.ending != "no":
         tell(outcome)
         return Answer(outcome)
-    pattern = failure_of(outcome).schedule
+    pattern = failure_of(outcome).schedule or run.meta["schedule"]
     outcome.command = run.meta["command"] = job.command if pattern else run.meta["command"]
     tell(outcome)
     if pattern:

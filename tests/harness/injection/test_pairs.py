@@ -12,6 +12,7 @@ from crosswind.checkers.runs.pairs import made_pairs, proven_pairs
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning.plan import Plan
+from crosswind.harness.run import run_plan
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.bursts import pairs
 from crosswind.nemesis.pairs import AFTER, DURING, SAME, Pair, is_fragile, takes_away, ways
@@ -144,3 +145,54 @@ def test_user_defined_faults_join_and_their_files_keep_their_names(tmp_path, mon
 def test_a_pair_that_cannot_be_is_refused_with_its_reason(word, said):
     with pytest.raises(PlanError, match=said):
         plan_of(word)
+
+
+JOURNAL = """
+import json, sys, time, urllib.request
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Careful:
+    ports, distrusts_future = {"http": 7000}, False
+    def start(self, node, nodes):
+        at = node.listen["http"]
+        return [sys.executable, __file__, at.host, str(at.port), f"{node.directory}/log", str(self.distrusts_future)]
+    class Client:
+        def __init__(self, node, nodes): self.url = f"http://{node.host}:{node.port}/"
+        def add(self, element): urllib.request.urlopen(self.url + str(element), timeout=2).read()
+        def members(self): return json.load(urllib.request.urlopen(self.url, timeout=2))
+
+class Distrustful(Careful):
+    distrusts_future = True
+
+if __name__ == "__main__":
+    log = open(sys.argv[3], "a+", buffering=1)
+    log.seek(0)
+    kept = [it for at, it in map(json.loads, log) if at <= time.time() or sys.argv[4] == "False"]
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            if self.path != "/":
+                kept.append(int(self.path[1:]))
+                print(json.dumps([time.time(), kept[-1]]), file=log)
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(kept if self.path == "/" else None).encode())
+    HTTPServer.request_queue_size = 64
+    HTTPServer((sys.argv[1], int(sys.argv[2])), Handler).serve_forever()
+"""
+
+
+@pytest.mark.long  # on a busy machine, a restart may take longer than the clock was set back
+@pytest.mark.parametrize(
+    ("store", "faults", "validity"),
+    [
+        ("Distrustful", ("kill-during-clock",), "no"),
+        ("Distrustful", ("kill",), "yes"),
+        ("Careful", ("kill-during-clock",), "yes"),
+    ],
+)
+def test_a_store_that_drops_entries_of_the_future_fails_only_under_the_pair(
+    store, faults, validity, tmp_path
+):
+    (file := tmp_path / "journal.py").write_text(JOURNAL)
+    plan = Plan("set", faults, 1, system=f"{file}:{store}", nodes=1, time_limit_s=3, back_to_back=True)
+    assert run_plan(plan, tmp_path).validity == validity
