@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 from dataclasses import replace
+from random import Random
 from typing import Protocol
 
 from crosswind._polling import until
@@ -19,7 +20,7 @@ from crosswind.nemesis.disk.lasting_rot import KnowsDamage, candidates
 from crosswind.nemesis.does import About, Does
 from crosswind.nemesis.evidence import ended
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import CanChangeMembers, Evidence, Facts, Step
+from crosswind.nemesis.nemesis import CanChangeMembers, Evidence, Facts, Setting, Step
 from crosswind.nemesis.operator.membership import LENGTHS, UNWELL, WEIGHTS, can_spare
 from crosswind.nemesis.process.kill import GAP_S
 from crosswind.nemesis.process.outages import take_down
@@ -54,6 +55,13 @@ class Wipe(BaseNemesis):
     min_nodes = 3  # the others still have the data
     weights = WEIGHTS
     lengths, gap_s = LENGTHS, GAP_S
+
+    def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
+        """Begin with the first node. A run may wipe no other, and it is the one that founds most clusters."""
+        return [
+            replace(step, target="one", options={"pick": 0.0}) if step.number == first else step
+            for step in super().plan(rng, setting, first)
+        ]
 
     async def inject(self, cluster: CanWipe, step: Step) -> Evidence:
         force = in_force(cluster)

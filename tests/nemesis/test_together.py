@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from random import Random
 
 import pytest
 
 from crosswind.clusters.machine.clock import VirtualClock
 from crosswind.nemesis import NEMESES, targets
 from crosswind.nemesis.in_force import in_force
-from crosswind.nemesis.nemesis import Evidence, Step
+from crosswind.nemesis.nemesis import Evidence, Setting, Step
 from crosswind.nemesis.schedule import draw
 from crosswind.nemesis.targets import links_among
 from tests.nemesis.fake import NODES, WORKERS, FakeCluster, step, wait
@@ -253,3 +254,10 @@ def test_whatever_is_drawn_everything_is_whole_again_at_the_end() -> None:
         assert in_force(cluster).silenced == {}
         assert in_force(cluster).injected == {}
         assert in_force(cluster).cut == []
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_first_wipe_hits_the_first_node(seed) -> None:
+    cluster = FakeCluster()
+    wipe = NEMESES["wipe"].plan(Random(seed), Setting(cluster.nodes, 20, {"wipe"}), 0)[0]
+    assert inject(cluster, wipe).nodes == (cluster.nodes[0],)
