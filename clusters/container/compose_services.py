@@ -72,7 +72,7 @@ class Service:
             said = {"once": "runs once", "": "server or worker, as its sockets will show"}.get(
                 self.kind, self.kind
             )
-        parts = [said, *(f"localhost:{port}" for port in self.published.values())]
+        parts = [said, *(f"publishes {port}" for port in self.published.values())]
         return ", ".join(
             [*parts, *(f"a private copy of {it.source.name} at {it.target}" for it in self.copies)]
         )
