@@ -26,6 +26,7 @@ from crosswind.harness.explore.arguments import (
     links_of,
     local_system,
     network_of,
+    print_services,
     why_one_cluster,
 )
 from crosswind.harness.explore.disk.command import Command
@@ -193,6 +194,7 @@ def explore(
     except PlanError as error:
         raise error.with_traceback(None) from None
     learn(described)
+    print_services(described)
     spelled = spell(sys._getframe(2), system=system, scenario=scenario)  # the frame above checks_keywords
     result = Exploration(
         system=hide(spelled["system"]),

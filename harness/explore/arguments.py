@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import Any
 
+from crosswind.clusters.container.compose_services import read_stack
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.errors import PlanError
@@ -50,6 +51,12 @@ def local_system(system: Any) -> Any:
             "explore needs local roles or a Compose file; for a server that runs already, use crosswind.External"
         )
     return described
+
+
+def print_services(system: Any) -> None:
+    """Print what the services of a system's Compose file are taken for, if it has one. Raises ClusterError."""
+    if Description.of(system).way == "compose":
+        print("the Compose file (correct this under `services`):", *read_stack(system).lines(), sep="\n  ")
 
 
 def network_of(system: Any, given: str | None) -> str | None:

@@ -50,10 +50,6 @@ def explore_file(
         if file.compose:
             stack.enter_context(holders.keeping())
             file = compose.with_roles(file)
-        if file.kept_ports and options.get("jobs", 1) != 1:
-            raise PlanError(
-                "--jobs: only one copy can have the published ports; add --no-keep-ports, and use $URL"
-            )
         guard.check_texts(file, {"the command after --": " ".join(recorded or ())})
         commands = shell.Shell(file)
         rules = replace(file.rules, prepare=commands.prepare)
