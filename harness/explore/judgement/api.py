@@ -179,9 +179,11 @@ class _Search:
             runner.ensure_cluster()
             runner.keeps_cluster = True
             cases = cases(runner.bench.app, runner.bench.stores, result.account)
-        # Races come first, since they take few trials and find most.
+        # An action's races come before its faults, since they take few trials and find most.
+        names = [it.name for case in cases for it in case.actions]
         runner.cases = sorted(
-            (it for it in cases if len(it.actions) in sizes), key=lambda it: -len(it.actions)
+            (it for it in cases if len(it.actions) in sizes),
+            key=lambda it: (max(names.index(each.name) for each in it.actions), -len(it.actions)),
         )
         for case in runner.cases:
             result.account.add(

@@ -147,6 +147,8 @@ class Comparison:
         table, wanted = difference.table, difference.wanted
         if is_surplus and (_LOGS.search(table) or (in_race and _is_transition(fact))):
             return "but a log may have a row for each attempt"
+        if in_race and difference.kind == "different" and fact.kind == "insert" and _LOGS.search(table):
+            return "but a log tells what each request has seen"
         is_of_old = difference.paths and all(it.startswith("old") for it in difference.paths)
         if in_race and is_of_old and fact.kind == "insert" and _is_transition(fact):
             return "but both have only recorded the same change"

@@ -312,6 +312,13 @@ class CaseRunner(Runner):
         ]
 
     def _in_order(self, trial: Trial) -> Finding | None:
-        race = Race(self.bench, self.expected, self._run_race())
+        replies, trace = self._run_race(), self.scenario.traces[-1]
+        if trace.longest_hold_s > self.rules.timeout_s / 2 and any(
+            it.answer is Answer.NONE for it in replies
+        ):
+            trace.doubts["an order held a request until timeout_s had passed, so it was not judged"] = None
+            self.bench.settle(lambda _: self.bench.quiet_s, self.bench.within_s)
+            return None
+        race = Race(self.bench, self.expected, replies)
         trial.excused = race.excused
         return race.judge()

@@ -46,7 +46,8 @@ def test_the_bug_is_found(file, tmp_path):
 
 @pytest.mark.parametrize("file", FILES)
 def test_its_repair_passes(file, tmp_path):
-    assert explore(file, [*BUGS[file][0].split(), "--budget", "10s"], tmp_path, FIXED="True") == (0, [])
+    budget = ["--budget", "10s"] if "job" in file else []  # a worker has many orders
+    assert explore(file, [*BUGS[file][0].split(), *budget], tmp_path, FIXED="True") == (0, [])
 
 
 @pytest.mark.long

@@ -155,6 +155,12 @@ def test_a_race_may_void_a_new_token_but_not_bring_a_used_one_back():
     assert differs([used], [renewed], in_race=True) and differs([renewed], [used])
 
 
+def test_a_race_may_change_the_text_of_a_log_but_not_that_of_a_ledger():
+    for table in ("admin_log", "ledger"):
+        found = differs([ORDER, new(table, text="a")], [ORDER, new(table, text="b")], in_race=True)
+        assert found == (table == "ledger")
+
+
 def test_a_token_that_works_once_is_no_balance_of_tokens():
     assert is_used_token(Masks().view((changed("profiles", "token", "abc", ""), deleted("login_tokens"))))
     assert not is_used_token(Masks().view((changed("profiles", "tokens", 5, 4),)))
