@@ -399,7 +399,8 @@ class Schedule:
         """Tell whether an actor has neither ended, nor a step, nor a wait in a server."""
         if actor in self._started and self._started[actor].done():
             return False
-        return all(it.state == "sent" for it in self._open.values() if it.actor == actor)
+        # A step may be done and still open, if the actor's next request is heard of at the same time.
+        return all(it.state in ("sent", "done") for it in self._open.values() if it.actor == actor)
 
     def _has_ended(self) -> bool:
         return len(self._started) == len(self._functions) and all(it.done() for it in self._started.values())
