@@ -154,7 +154,8 @@ class CaseRunner(Runner):
             self.bench.restart(self.bench.programs)
         if finding.name in self._controlled | self.confirmed:
             expected.broken.update(finding.tables)
-        elif not is_gone and expected.learn_again():
+        elif not is_gone and (expected.broken or expected.learn_again()):
+            expected.broken.clear()  # a new finding needs the whole wait for late work
             self.scenario.traces = []
             return self._judged(point, run)
         self._controlled.add(finding.name)

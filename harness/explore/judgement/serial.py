@@ -48,7 +48,7 @@ class Race:
     def judge(self) -> Finding | None:
         case, comparison = self._expected.case.name, self._expected.comparison
         if any(it.answer is Answer.NONE for it in self._replies):
-            return Finding(Rule.ALIVE, case, f"{self._both()}, and a request never gets its answer")
+            return Finding(Rule.ALIVE, case, f"{self._both()} within timeout_s")
         allowed = [
             it for it in (*self._serial, *self._aborted) if all(self._fits(it, place) for place in (0, 1))
         ]
