@@ -31,18 +31,27 @@ class KeepsOldMembers(Roster):
     catch_up_s = 4.0  # a busy machine must not be late for half of it
 
 
-class RefusesWithoutFiles(Hopeless, Adopts):
+class NoticesWipes(Hopeless, Adopts):
+    started = frozenset()
+
+    def is_wiped(self, node):
+        has_run, self.started = node.name in self.started, self.started | {node.name}
+        return has_run and node.first_start
+
+
+class RefusesWithoutFiles(NoticesWipes):
     """A node knows that it has run before, and so does not start from an empty directory."""
 
     def start(self, node, nodes):
-        is_wiped = node.first_start and node.pid
-        return ["sh", "-c", "echo my log is gone; exit 1"] if is_wiped else super().start(node, nodes)
+        return (
+            ["sh", "-c", "echo my log is gone; exit 1"] if self.is_wiped(node) else super().start(node, nodes)
+        )
 
 
-class BootstrapsAlone(Hopeless, Adopts):
+class BootstrapsAlone(NoticesWipes):
     """A node takes an empty directory for the order to found a cluster of its own."""
 
     def start(self, node, nodes):
         *command, settings = super().start(node, nodes)
-        alone = {"links": {}, "data": [], "reads": 1, "writes": 1} if node.first_start and node.pid else {}
+        alone = {"links": {}, "data": [], "reads": 1, "writes": 1} if self.is_wiped(node) else {}
         return [*command, json.dumps(json.loads(settings) | alone)]
