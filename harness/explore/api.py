@@ -207,6 +207,7 @@ def explore(
         warnings=misspelled(described),
         allowed_links=allowed_links,
         decrypted=decrypted,
+        network=network_of(described, None),
         late_s=late_s,
         switches=switches if is_race else None,
     )

@@ -10,7 +10,7 @@ from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.stopping import Limits
-from crosswind.harness.planning.network import PROXIES
+from crosswind.harness.planning.network import AUTO, PROXIES, SIDE_CONTAINER
 from crosswind.harness.scripted.clusters import system_of
 from crosswind.system.description import Description
 
@@ -61,7 +61,10 @@ def print_services(system: Any) -> None:
 
 def network_of(system: Any, given: str | None) -> str | None:
     """Return the network for `start`. A Compose file gets the proxies, even if its class names `nodes`."""
-    return PROXIES if Description.of(system).way == "compose" and given in (None, "auto") else given
+    said = Description.of(system)
+    return (
+        SIDE_CONTAINER if said.way == "compose" and said.nodes and given in (None, AUTO, PROXIES) else given
+    )
 
 
 def why_one_cluster(system: Any) -> str:

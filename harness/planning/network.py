@@ -13,6 +13,8 @@ from crosswind.harness.errors import PlanError, known
 from crosswind.system.description import Description
 
 HOSTS, PROXIES, AUTO = NETWORKS = ("hosts", "proxies", "auto")
+# Only for scripts on a Compose file: the proxies, in a container beside the services.
+SIDE_CONTAINER = "side-container"
 # The network of a plan with machines.
 SSH = "ssh"
 USE_SHELL = "put `crosswind shell --` before the command"

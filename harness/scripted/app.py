@@ -58,7 +58,8 @@ def start(
     nodes:   how many, unless the system decides
     seed:    decides what a fault leaves open; None: that of `--seed`, or a drawn one
     disks:   put the nodes' files on disks that can fail and lose power
-    network: "proxies" or "hosts"; None: as the class or `--network` says, and else the proxies
+    network: "proxies" or "hosts"; None: as the class or `--network` says, and else the proxies.
+             "side-container" gives a class with `compose` and `nodes` the faults at exchanges
     decrypt: links, such as "api -> db", on which the proxy ends TLS, so that their exchanges have names
     cluster, object_store: where the orchestrator runs, and whether it has MinIO
     """

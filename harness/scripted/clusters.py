@@ -15,7 +15,7 @@ from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.clusters.user.layout import MOST_OF_A_ROLE
 from crosswind.harness.adapters.system import backend_of, check_installed, misspelled, new_cluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.planning.network import PROXIES, for_script
+from crosswind.harness.planning.network import SIDE_CONTAINER, for_script
 from crosswind.harness.planning.plan import SIMULATOR, Plan
 from crosswind.harness.protocols import Cluster
 from crosswind.harness.trial import system_under_test
@@ -86,16 +86,16 @@ def maker(
         raise PlanError("only the orchestrator has the options `cluster` and `object_store`; leave them out")
     said = Description.of(system)
     warn(misspelled(said))
-    # With `nodes`, a script has the faults of a run, which act on packets and disks, unless it asks for the proxies.
-    is_stack = said.way == "compose" and (said.nodes is None or network == PROXIES)
-    network = for_script(said, network)
+    # With `nodes`, a script has the faults of a run, which act on packets and disks, unless it asks otherwise.
+    is_stack = said.way == "compose" and (said.nodes is None or network == SIDE_CONTAINER)
+    network = for_script(said, None if is_stack and network == SIDE_CONTAINER else network)
     backend = StackCluster if is_stack else backend_of(said, network)
     backend.check(said)
     check_installed(said)
     host.check_limits()
     if is_stack:
         if disks:
-            raise PlanError("disks=True needs `nodes` in the class, and no network='proxies'")
+            raise PlanError(f"disks=True needs `nodes` in the class, and no network={SIDE_CONTAINER!r}")
         return partial(_new_stack, said, seed)
     how: dict[str, Any] = {"scripted": True, "decrypt": decrypt}
     if disks:

@@ -244,6 +244,8 @@ class Exploration:
     recover_s: float = RECOVER_S
     # The links on which the proxy has ended TLS.
     decrypted: list[str] = field(default_factory=list)
+    # The network that the scripted test must ask for, if any.
+    network: str | None = field(default=None, kw_only=True)
     # Of races: the most switches to try (None: no races), and the number up to which every order was tried.
     switches: int | None = None
     bound: int = -1

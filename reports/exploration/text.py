@@ -147,9 +147,10 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
             f"app.eventually(lambda: ({source}, {target}, {label}) in calls(), within_s={result.recover_s:g})",
         ]
     decrypt = f", decrypt={json.dumps(result.decrypted)}" * bool(result.decrypted)
+    network = f', network="{result.network}"' if result.network else ""
     lines = [
         f"{async_}def test_{point.fault.replace('-', '_') if point else 'race'}():",
-        f"    {async_}with crosswind.start({result.system}{decrypt}) as app:",
+        f"    {async_}with crosswind.start({result.system}{decrypt}{network}) as app:",
         *(f"        {it}" for it in body + [run] * trial.broke_next_run),
     ]
     return "\n".join(lines)

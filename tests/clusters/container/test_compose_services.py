@@ -2,12 +2,16 @@
 
 import io
 import tarfile
+from types import SimpleNamespace
 
 import pytest
 
+import crosswind
 from crosswind.clusters.container import compose_settings, private_copies
 from crosswind.clusters.container.compose_services import Login, stack_of
 from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.user.backends.compose import ComposeCluster
+from crosswind.clusters.user.backends.stack import StackCluster
 
 
 @pytest.fixture(autouse=True)
@@ -242,3 +246,23 @@ def test_a_large_folder_and_the_engines_socket_are_refused(tmp_path):
     assert stack(api={"volumes": [bind(tmp_path, "/app", read_only=True)]}).services["api"].copies == []
     with pytest.raises(ClusterError, match="may use the socket"):
         stack(api={"volumes": [bind(tmp_path / "docker.sock", "/s")]})
+
+
+@pytest.mark.parametrize(
+    ("nodes", "network", "backend"),
+    [
+        (("db",), None, "ComposeCluster"),
+        (("db",), "proxies", "ComposeCluster"),  # earlier releases ignored this
+        (("db",), "side-container", "StackCluster"),
+        (None, None, "StackCluster"),
+    ],
+)
+def test_a_class_with_nodes_keeps_its_backend_unless_it_asks(nodes, network, backend, monkeypatch):
+    def check(kind, system):
+        raise LookupError(kind.__name__)
+
+    for kind in (ComposeCluster, StackCluster):
+        monkeypatch.setattr(kind, "check", classmethod(check))
+    system = SimpleNamespace(compose="compose.yml", **{"nodes": nodes} if nodes else {})
+    with pytest.raises(LookupError, match=backend):
+        crosswind.start(system, network=network).__enter__()
