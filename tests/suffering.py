@@ -13,6 +13,7 @@ from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.injection.injector import Injector
 from crosswind.harness.planning.plan import Plan
 from crosswind.nemesis import NEMESES
+from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import Adaptive, Evidence, Setting
 from crosswind.nemesis.schedule import paced
 
@@ -28,6 +29,7 @@ async def suffer(cluster: Any, plan: Plan, name: str) -> Evidence:
     steps = nemesis.plan(Random(1), Setting(on, 60, cluster.capabilities), 0)
     workload = subject.workload(plan.workload, None)
     stop, recorder = asyncio.Event(), Recorder()
+    in_force(cluster).succeeded = lambda: recorder.counts["ok"]
     loading = asyncio.create_task(Load(plan, workload, cluster, recorder).run(stop))
     try:
         if isinstance(nemesis, Adaptive):
