@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec import structs
 
+from crosswind.harness.adapters.system import USUAL_FAILOVER_S
 from crosswind.harness.errors import PlanError
 from crosswind.harness.hunt.space import fitted, plan_of
 from crosswind.harness.planning.plan import Plan
@@ -110,7 +111,11 @@ def _times(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
     """Return how often a schedule fits into a run of this length; at least once."""
     if not steps:
         return 1
-    return 1 + max(0, int((within_s - steps[-1].at_s) / (steps[-1].at_s - steps[0].at_s + _gap_s(plan))))
+    once_s = steps[-1].at_s - steps[0].at_s + _gap_s(plan)
+    if plan.back_to_back:
+        # The steps do not show a failover that a fault awaits within its inject, or that delays the next fault.
+        once_s = max(once_s, len(steps) / 2 * USUAL_FAILOVER_S * plan.subject.pace)
+    return 1 + max(0, int((within_s - steps[-1].at_s) / once_s))
 
 
 def _gap_s(plan: Plan) -> float:

@@ -70,3 +70,21 @@ def test_a_shape_and_a_second_workload_stay_if_they_are_needed():
 def test_a_failure_that_never_comes_back_gets_one_guess_and_its_repeats():
     purposes = [it.attempt.purpose for it in followed(lambda *_: False, 4).follow_ups]
     assert purposes == ["shrink", *["repeat"] * REPEATS]
+
+
+def test_a_repeat_allows_each_fault_a_slow_failover(tmp_path):
+    store = "class Slow:\n    ports, failover_s = {'a': 1}, 10\n    def start(self, node, nodes): ...\n"
+    client = (
+        "    class Client:\n        def __init__(self, node, nodes): ...\n        def add(self, it): ...\n"
+    )
+    (tmp_path / "slow.py").write_text(store + client + "        def members(self): ...\n")
+    steps = [
+        Step(0, at_s, "pause", action, "one", {"pick": 0.5})
+        for at_s, action in ((1, "inject"), (1.1, "heal"))
+    ]
+    failure = Failure(Name("lost-write", ("pause",), ""), "", "", "", to_json(steps), 0, "set")
+    case = Case(
+        Outcome(Attempt(1, Mix("set", ("pause",), 3, 1, 60, back_to_back=True)), "no", failure=failure)
+    )
+    attempt = follow_up(Options(str(tmp_path / "slow.py"), 1), case, 2)
+    assert (attempt.purpose, attempt.times) == ("repeat", 4)
