@@ -1,4 +1,4 @@
-"""The network addresses of containers. facts: a container as `docker inspect` shows it."""
+"""Reads the network addresses of containers. `facts` is always a container as `docker inspect` shows it."""
 
 from __future__ import annotations
 

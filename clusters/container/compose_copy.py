@@ -32,8 +32,10 @@ BUILT = "crosswind-built"
 
 
 def read(system: Any) -> Facts:
-    """Return the file that `compose` names, with every variable, path and extension resolved by Compose. Raises
-    ClusterError."""
+    """Return the system's Compose file, with every variable, path and extension resolved by Compose.
+
+    Raises ClusterError.
+    """
     system = Description.of(system)
     folder = Path(inspect.getfile(system.owner("compose") or system.kind)).parent
     names = [system.compose] if isinstance(system.compose, str | Path) else system.compose
@@ -56,8 +58,11 @@ def read(system: Any) -> Facts:
 
 
 def members(nodes: object, users: Facts) -> dict[str, Member]:
-    """Return the container of each node: a service's name or, if it has several containers, "name-2" for the second.
-    Raises ClusterError if there is none, or if its network cannot be cut."""
+    """Return {node: (service, replica number)}.
+
+    A node has the name of its service or, if the service has several containers, a name such as "name-2".
+    Raises ClusterError if a node has no container, or if its network cannot be cut.
+    """
     counts = {name: count(service) for name, service in users["services"].items()}
     known = [
         name if size == 1 else f"{name}-{number}"
@@ -85,11 +90,11 @@ def members(nodes: object, users: Facts) -> dict[str, Member]:
 def make(
     users: Facts, nodes: Mapping[str, Member], ports: Collection[int], *, keep_ports: bool, side: Facts
 ) -> Facts:
-    """Return the copy.
+    """Return a copy of the user's Compose file that can run beside the original.
 
-    ports:      published for clients on this machine, by numbers that the engine chooses
-    keep_ports: also publish all that the file publishes, by the same numbers
-    side:       one more service, called SIDE
+    ports:      the nodes' ports to publish for clients on this machine; the engine chooses the published numbers
+    keep_ports: whether to also publish the ports that the file publishes, with the same numbers
+    side:       an additional service, which gets the name SIDE
     """
     made = copy.deepcopy(users)
     labels = {OWNER_LABEL: OWNER}
@@ -123,7 +128,7 @@ def make(
 
 
 def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, Path]) -> None:
-    """Let the volumes of each node be directories on its disk. Raises ClusterError if a node has none of its own."""
+    """Bind each node's volumes to directories on its disk. Raises ClusterError if a node has no unshared volume."""
     mounts = {
         name: [
             mount["source"]
@@ -149,7 +154,7 @@ def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, P
 
 
 def _point_at_copy(service: Facts, users: Facts) -> None:
-    """Refer to the file's containers by their services: their names are those of the originals."""
+    """Replace references to container names by references to services, since the names would lead to the originals."""
     for setting in NAMESPACES:
         kind, _, container = service.get(setting, "").partition(":")
         if kind == "container" and (other := service_of(container, users)):
@@ -161,8 +166,10 @@ def _point_at_copy(service: Facts, users: Facts) -> None:
 
 
 def _spare_tags(services: Collection[Facts]) -> None:
-    """Neither build nor pull over the user's images. The same build has the same tag in every run, so that tags do
-    not pile up."""
+    """Change tags and pull policies, so that no build or pull overwrites the user's images.
+
+    The same build gets the same tag in every run, so that tags do not pile up.
+    """
     built = {}
     for service in services:
         if "build" in service:
@@ -185,7 +192,7 @@ def count(service: Mapping[str, Any]) -> int:
 
 
 def _rename(service: Facts) -> None:
-    """Take a fixed name from a container, but let others still find it by that name."""
+    """Remove a container's fixed name, but let other containers still reach it by that name."""
     name = service.pop("container_name", None)
     for network, how in service.get("networks", {}).items() if name else ():
         aliases = [*(how or {}).get("aliases", ()), name]

@@ -31,7 +31,7 @@ SEARCHED_FILES = 20_000
 
 
 def check_data(users: Facts) -> None:
-    """Raise ClusterError if a service could change data that are not the run's own."""
+    """Raise ClusterError if a service could change data that do not belong to this run."""
     for name, service in users["services"].items():
         for ways in (_mounts, _devices, _neighbours):
             for way in ways(service, users):
@@ -96,7 +96,10 @@ def _neighbours(service: Facts, users: Facts) -> Iterator[str]:
 
 
 def _socket_in(mounted: Path) -> Path | None:
-    """Return a socket that a mount contains. The name counts too, since the engine may run on another machine."""
+    """Return a socket in a mounted path, or None.
+
+    A name that ends in `.sock` counts too, since the engine may run on another machine.
+    """
     queue = [mounted]
     for path in queue:
         with contextlib.suppress(OSError):

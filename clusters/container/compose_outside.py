@@ -49,7 +49,7 @@ _NO_HOST = re.compile(
 
 
 def servers_outside(service: Settings) -> Iterator[tuple[str, str]]:
-    """Yield (setting, host) for each host that is no service of the file."""
+    """Yield (setting, host) for each host in a service's settings that is not a service of the file."""
     own = _own_names(service.users)
     for setting, host in _hosts(service):
         name = host.strip("[]").rstrip(".")

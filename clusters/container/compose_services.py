@@ -41,11 +41,11 @@ _SQLITE = re.compile(r"sqlite3?(:|$)|\.sqlite3?\b|/\w+\.db$")
 
 @dataclass(frozen=True)
 class Service:
-    """One service.
+    """One service of a Compose file.
 
     kind:      one of KINDS, or "" if the file does not show it
-    ports:     those on which it listens when it is ready. None: its sockets tell
-    is_store:  also if it has no login, since Crosswind cannot read it
+    ports:     the ports on which it listens when it is ready; None if they must be found from its sockets
+    is_store:  whether it is a store. A store that Crosswind cannot read counts too, and has no login
     published: {port in the container: port on this machine}
     copies:    what `private_copies.fill` puts into its container
     """
@@ -61,7 +61,7 @@ class Service:
 
     @property
     def once(self) -> bool:
-        """Whether it runs to its end at the start, and is no node."""
+        """Whether the service is a job that runs to completion at startup. Such a job is not a node."""
         return self.kind == "once"
 
     def __str__(self) -> str:
@@ -113,7 +113,7 @@ def stack_of(
     may_reach: object = (),
     images: Callable[[Facts], Facts] = image_of,
 ) -> Stack:
-    """Return the stack of what `docker compose config` has printed. Raises ClusterError."""
+    """Build a Stack from the output of `docker compose config`. Raises ClusterError."""
     if not users.get("services"):
         raise ClusterError("the Compose file has no services; if they are in profiles, set COMPOSE_PROFILES")
     said = _corrections(corrections or {}, users)
@@ -210,7 +210,7 @@ def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
 
 
 def _consented(it: Settings, may_reach: object) -> list[str]:
-    """Return the hosts outside the copy that a service may call. Raises ClusterError if the user has not named all."""
+    """Return the hosts outside the copy that a service may call. Raises ClusterError if `may_reach` lacks one."""
     if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
         raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
     found = {host: setting for setting, host in servers_outside(it)}
@@ -240,7 +240,7 @@ def _data_folders(store: Settings) -> Iterator[Path]:
 
 
 def _files(it: Settings) -> Iterator[str]:
-    """Yield a gap for each place where a service that is no store keeps files."""
+    """Yield a gap (see Stack) for each place where a service that is not a store keeps files."""
     for key, value in it.of_file.items():
         if _SQLITE.search(value.lower()):
             yield f"{it.name} uses SQLite ({key}), which Crosswind can neither read nor reset"

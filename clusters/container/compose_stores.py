@@ -25,7 +25,7 @@ class Login:
 
 @dataclass(frozen=True)
 class _Signs:
-    """What shows a store. All but the port are regular expressions."""
+    """The signs by which one kind of store is recognised. All but the port are regular expressions."""
 
     port: int
     images: str
@@ -75,7 +75,7 @@ _REPLICA = re.compile(
 
 
 def protocol_of(service: Settings) -> Protocol | None:
-    """Return the protocol of a service whose program or image is that of a store which Crosswind can read."""
+    """Return a service's protocol if its program or image is a store that Crosswind can read."""
     for protocol, signs in SIGNS.items():
         if any(re.fullmatch(signs.servers, program) for program in service.programs):
             return protocol
@@ -87,7 +87,7 @@ def protocol_of(service: Settings) -> Protocol | None:
 
 
 def likely_protocol(service: Settings) -> Protocol | None:
-    """Return the protocol of a store with an image of another name, by its port, variables, volume and check."""
+    """Guess the protocol of a store with an unknown image from its port, variables, volume and healthcheck."""
     if service.said.get("depends_on") or is_tool(service):  # an application has its store's variables too
         return None
     return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
@@ -112,7 +112,7 @@ def is_tool(service: Settings) -> bool:
 
 
 def is_replica(service: Settings) -> bool:
-    """Return whether a store follows another one, or is one of a group. It cannot be reset by itself."""
+    """Return whether a store is a replica or a member of a group. Such a store cannot be reset alone."""
     lines = [*map(" ".join, service.commands), *map("=".join, service.of_file.items())]
     return any(_REPLICA.search(line) for line in lines)
 

@@ -19,7 +19,7 @@ LOOK_S = 2.0
 
 
 class NodeDisks(Protocol):
-    """The disks that faults can harm, which change what the exit of a container means (disks/of_nodes.py)."""
+    """The nodes' disks (disks/of_nodes.py). They tell whether a disk fault or the host explains a container's exit."""
 
     def excuses(self, node: str) -> bool: ...
 
@@ -89,8 +89,10 @@ class Containers:
         return files | {"stdout.log": stdout, "stderr.log": stderr}
 
     async def note_exits(self) -> None:
-        """Find containers that ended although nothing had asked them to. Raises ClusterError if the system under test
-        is not the reason for all of them."""
+        """Record the containers that ended unexpectedly.
+
+        Raises ClusterError if any of them ended for a reason other than the system under test.
+        """
         troubles = []
         for site, pid in list(self._up.items()):
             condition = await self._engine.condition(self._container(site))
@@ -101,9 +103,9 @@ class Containers:
             raise ClusterError("; ".join(troubles))
 
     async def note_crash(self, site: str) -> Condition:
-        """Return a container's condition, and note if it has crashed since the last look.
+        """Return a container's condition, and record a crash if there was one since the last check.
 
-        Call it before a fault that would hide the crash or excuse it.
+        Call this before a fault that would hide the crash or make it look expected.
         """
         pid = self._up.get(site)
         condition = await self._engine.condition(self._container(site))
@@ -140,8 +142,11 @@ class Containers:
                 return error
 
     async def _each(self, sites: Sequence[str], act: Callable[[str], Awaitable[Facts]]) -> Facts:
-        """Raise the first error only when all calls have ended: the engine may fail if a container is
-        removed while it starts."""
+        """Call `act` for all sites concurrently, and return {site: its facts}.
+
+        The first error is raised only when all calls have ended, since the engine may fail if a container is removed
+        while it starts.
+        """
         ended = await asyncio.gather(*map(act, sites), return_exceptions=True)
         for error in ended:
             if isinstance(error, BaseException):

@@ -55,7 +55,7 @@ class Condition:
 
 
 class Engine:
-    """Every method raises ClusterError, in one line, if the engine does not answer or refuses."""
+    """A client of the Docker engine. Its methods raise a one-line ClusterError if the engine is silent or refuses."""
 
     def __init__(self) -> None:
         try:
@@ -77,8 +77,7 @@ class Engine:
         return await self._do(name, "inspect", _condition)
 
     async def pause(self, name: str) -> Condition:
-        """Freeze a container. The freezer of cgroup v1 gives up if processes start meanwhile, so try
-        again."""
+        """Freeze a container. This retries, since the freezer of cgroup v1 gives up if processes start meanwhile."""
         import docker
 
         def pause(container: Container) -> None:
@@ -169,7 +168,7 @@ class Engine:
         return found.attrs["Config"] or {}
 
     async def call(self, doing: str, act: Callable[[APIClient], T]) -> T:
-        """Call a function of the SDK's low-level client. doing: completes "cannot …" in an error"""
+        """Call `act` with the SDK's low-level client. `doing` completes the error message "cannot …"."""
 
         def call() -> T:
             with _explained(doing):
@@ -266,8 +265,10 @@ class Engine:
         return await self._do(name, "inspect the image of", compare)
 
     async def has_realtime(self, image: str, share: int) -> bool:
-        """Return whether a container may have this share of real-time scheduling (µs of each second), which
-        it needs on cgroup v1. The engine cannot tell, so this tries it."""
+        """Return whether a container can get this share of real-time scheduling (µs of each second).
+
+        Only cgroup v1 needs such a share. The engine cannot be asked about it, so this starts a container to try.
+        """
         import docker
 
         def try_it() -> bool:
@@ -319,7 +320,7 @@ class Engine:
             return await asyncio.to_thread(inspect)
 
     def images(self, name: str) -> list[str]:
-        """Return the tags of an image, such as "crosswind/base:1"; of `name:tag` only that one."""
+        """Return the tags of an image, such as "crosswind/base:1". If `name` includes a tag, look only for that tag."""
         with _explained(f"look for the image {name}"):
             return [tag for image in self._client.images.list(name) for tag in image.tags]
 

@@ -63,7 +63,10 @@ def containers_of(stack: Stack) -> dict[str, Service]:
 
 
 def with_holders(stack: Stack, image: str) -> Facts:
-    """Return the copy. Each replica is a service of its own there, since it needs a holder of its own."""
+    """Return the copy of the Compose file, with the holders added.
+
+    Each replica becomes a separate service, since it needs its own holder.
+    """
     side = sidecar.service(image)
     side["cap_add"].append("KILL")
     made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
@@ -106,7 +109,9 @@ def _use_built_image(service: Facts) -> None:
 
 
 class Holders:
-    """One copy on the engine. If this process is killed, another removes it. Methods raise ClusterError.
+    """One copy of a Compose file on the engine. Methods raise ClusterError.
+
+    If this process is killed, a janitor process removes the copy.
 
     running: {container: {"pid", "addresses"} of its holder}, once the holders run
     """
@@ -160,7 +165,10 @@ class Holders:
                 self.running[name] = await self.engine.call(f"start {name}", partial(start, name=name))
 
     async def empty(self) -> None:
-        """Remove the user's containers and all volumes. These containers have no endpoints, so they go at once."""
+        """Remove the user's containers and all volumes.
+
+        These containers have no network endpoints, so they can safely be removed concurrently.
+        """
 
         def remove_volumes(api: APIClient) -> None:
             for volume in api.volumes({"label": f"{PROJECT_LABEL}={self._slot.project}"})["Volumes"] or ():

@@ -21,7 +21,7 @@ QUIET_S = 5.0
 
 
 def remove_abandoned(engine: Engine) -> list[str]:
-    """Remove everything of this user's runs that have ended without doing so; return the projects.
+    """Remove what this user's ended runs have left on the engine; return the removed projects.
 
     Leaves alone clusters in use, those of other users or machines, and the one of `make sim-up`. Warns about
     a project that cannot be removed.

@@ -1,4 +1,4 @@
-"""Containers that run already, whoever started them. Faults harm those that were named, and no others."""
+"""Injects faults into containers that are already running. Only the named containers are affected."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ OF_LINKS = "processes can be parted only if Crosswind starts them: see `crosswin
 
 
 class NamedContainers(HasNetwork):
-    """Verbs and facts are as nemesis/nemesis.py has them.
+    """Running containers that the user has named as targets of faults. nemesis/nemesis.py defines the verbs and facts.
 
-    words: the containers: names, or services of a Compose project
-    links: whether links between them are to be harmed, which needs a side container
+    words: the names of containers, or of services of a Compose project
+    links: whether faults will affect the links between them, which needs a side container
     seed:  decides which packets a fault hits
-    nodes: the containers' names, in the same order, once it has started
+    nodes: the containers' names, in the same order, after `start`
     """
 
     nodes: tuple[str, ...] = ()
@@ -38,7 +38,7 @@ class NamedContainers(HasNetwork):
         self._seed = seed
 
     async def start(self) -> None:
-        """Find the containers. Raises ClusterError if one of them does not run, or cannot be harmed alone."""
+        """Find the containers. Raises ClusterError if one does not run, or if a fault on it would affect others too."""
         everything = await self._engine.containers()
         for word in self._words:
             facts = _find(word, everything, OF_LINKS if self._needs_links else OF_NODES)
@@ -70,7 +70,7 @@ class NamedContainers(HasNetwork):
         return [*harmed, *await self._containers.still_frozen(self.nodes)]
 
     async def restarted(self) -> list[str]:
-        """Return complaints about containers that have another network than at first."""
+        """Return a message for each container that has restarted. It has a new network namespace, without the fault."""
         now = await asyncio.gather(*(self._engine.condition(facts["Id"]) for facts in self._found.values()))
         return [
             f"{node} was started again meanwhile, which ended the fault"
@@ -108,7 +108,7 @@ class NamedContainers(HasNetwork):
 
 
 def _find(word: str, everything: Sequence[Facts], hint: str) -> Facts:
-    """Return the one running container that is meant."""
+    """Return the one running container that has this container name or service name. Raises ClusterError."""
     found = [facts for facts in everything if word == _name(facts)]
     found = found or [
         facts for facts in everything if word == (facts["Config"]["Labels"] or {}).get(SERVICE_LABEL)
@@ -130,4 +130,4 @@ def _name(facts: Facts) -> str:
 
 
 async def _note(*_: object) -> None:
-    """Do nothing: only the containers themselves count here."""
+    """Ignore the start or end of a container. This is the callback for `Containers`."""

@@ -89,12 +89,12 @@ def service(image: str) -> dict[str, Any]:
 
 
 def exec_command(container: str) -> list[str]:
-    """Return the command for Python in a side container that runs."""
+    """Return the command that runs Python in an existing side container."""
     return ["docker", "exec", "-i", container, "python3"]
 
 
 def run_command(container: str, image: str) -> list[str]:
-    """Return the command for Python in a new side container, which removes itself afterwards."""
+    """Return the command that runs Python in a new side container, which removes itself afterwards."""
     how = service(image)
     return [
         *("docker", "run", "--rm", "-i", f"--name={container}", "--pid=host", "--network=none"),
@@ -106,7 +106,7 @@ def run_command(container: str, image: str) -> list[str]:
 
 
 async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[ClusterError], None]) -> Network:
-    """Start the shaper by one of these commands. Raises ClusterError."""
+    """Start the shaper with `python`, a result of `exec_command` or `run_command`. Raises ClusterError."""
     code = await asyncio.to_thread(_archive)
     boot = BOOT.format(size=len(code), module=SHAPER, variable=IMAGE_VARIABLE)
     return await Network.start(seed, ended=ended, command=[*python, "-ISc", boot], program=code)
@@ -115,7 +115,7 @@ async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[Cluste
 async def start_supervisor(
     engine: Engine, container: str, log: Path, *, is_new: bool
 ) -> asyncio.subprocess.Process:
-    """Start the supervisor. is_new: whether the side container has yet to start. Raises ClusterError."""
+    """Start the supervisor in the side container. With `is_new`, start that container first. Raises ClusterError."""
     if is_new:
         await engine.start(container)
         code = await asyncio.to_thread(supervisor_code)

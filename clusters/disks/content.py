@@ -1,4 +1,4 @@
-"""A file's bytes, and what undoes those that were never synced."""
+"""Keeps a file's bytes, and the data that is needed to undo its unsynced writes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ _ZEROS = bytes(PAGE_BYTES)
 
 
 class Content:
-    """The bytes of one file, in an unnamed file of the host.
+    """The bytes of one file, kept in an unnamed file of the host.
 
-    After a power failure the file has `safe_bytes` bytes: up to `solid_bytes` those of now, but with the old
-    pages of `undo` in place of the new ones; from there on zeros. So appended bytes need no undo.
+    After a power failure the file is `safe_bytes` long. Up to `solid_bytes` it has the current bytes, except that
+    the old pages in `undo` replace the new ones. The rest is zeros. So appended bytes need no undo data.
 
-    path: the one that the file got last, for messages
+    path: the file's most recent path, for messages
     """
 
     __slots__ = ("_cut", "_file", "fd", "path", "safe_bytes", "size_bytes", "solid_bytes", "undo")
@@ -58,13 +58,16 @@ class Content:
         self.size_bytes = size_bytes
 
     def blank(self, offset: int, end: int) -> None:
-        """Put zeros there, but not beyond the end of the file."""
+        """Fill this range with zeros, but not beyond the end of the file."""
         end = min(end, self.size_bytes)
         while offset < end:
             offset += self.write(offset, bytes(min(_READ_BYTES, end - offset)))
 
     def sync(self) -> bool:
-        """Return whether this took new blocks of the disk: for what is beyond the last one, or was all zeros."""
+        """Make the bytes durable, and return whether that allocated new blocks.
+
+        It does for data beyond the last durable block, and for data in a block that was all zeros.
+        """
         took = bool(self.written(-(-self.solid_bytes // PAGE_BYTES) * PAGE_BYTES))
         took = took or any(map(_ZEROS.startswith, self.undo.values()))
         self.undo.clear()
@@ -73,8 +76,7 @@ class Content:
         return took
 
     def size_follows(self, size_bytes: int) -> None:
-        """Note that this size becomes durable with settle_size, without the bytes written since the last
-        sync."""
+        """Record a size that `settle_size` will make durable, even without the bytes written since the last sync."""
         smallest = size_bytes if self._cut is None else min(self._cut[0], size_bytes)
         self._cut = smallest, size_bytes
 
@@ -86,9 +88,9 @@ class Content:
             self._cut = None
 
     def lose_power(self, draw: Random | None, *, keeps_length: bool = False) -> int:
-        """Take back what was not synced, and return how many bytes of now are gone.
+        """Undo the unsynced writes, and return how many of the current bytes were lost.
 
-        draw: decides how much of it had reached the disk nevertheless, sector by sector; None: nothing
+        draw: decides how much of them had reached the disk nevertheless, sector by sector; None: nothing
         keeps_length: the length of a file that has grown had reached the disk, so its lost bytes read as zeros
         """
         lost_bytes = 0
@@ -115,8 +117,7 @@ class Content:
         return lost_bytes
 
     def written(self, end: int = 0) -> list[tuple[int, int]]:
-        """Return where the bytes are, from `end` on, that were ever written, as (start, end): the rest reads as
-        zeros."""
+        """Return the (start, end) ranges from offset `end` on that were ever written. The rest reads as zeros."""
         parts = []
         with contextlib.suppress(OSError):  # there is nothing more
             while True:
@@ -126,7 +127,7 @@ class Content:
         return parts
 
     def copy_to(self, other: Content) -> None:
-        """Give an empty file these bytes, and these holes."""
+        """Copy this file's bytes and holes into an empty file."""
         other.resize(self.size_bytes)
         for start, end in self.written():
             for offset in range(start, end, _READ_BYTES):
@@ -140,7 +141,7 @@ class Content:
             return True
 
     def _keep(self, start: int, end: int) -> None:
-        """Keep the old pages before these bytes change."""
+        """Save the old pages of this range in `undo`, before its bytes change."""
         pages = range(start // PAGE_BYTES, -(-min(end, self.solid_bytes) // PAGE_BYTES))
         # Logs are often preallocated, and cut back at each start. Their hole needs neither reads nor memory.
         hole = self.size_bytes
@@ -155,8 +156,10 @@ class Content:
                 self.undo[page] = os.pread(self.fd, PAGE_BYTES, page * PAGE_BYTES)
 
     def _written_bytes(self, start: int, end: int) -> int:
-        """Count the bytes there that are not in a hole or zero up to the safe size, where the disk has zeros
-        anyway; beyond, count all."""
+        """Count the bytes in this range that a power failure would lose.
+
+        Below `safe_bytes`, zeros and holes do not count, since the disk has zeros there anyway. Above it, all count.
+        """
         count = max(0, end - max(start, self.safe_bytes))
         for offset in range(start, min(end, self.safe_bytes), _READ_BYTES):
             part = os.pread(self.fd, min(_READ_BYTES, min(end, self.safe_bytes) - offset), offset)

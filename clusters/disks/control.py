@@ -47,7 +47,7 @@ def ask(directory: Path, do: str, **arguments: Any) -> Any:
 
 
 async def wait_for(directory: Path, do: str, **arguments: Any) -> Any:
-    """Do as `ask` does, for a command that waits. This needs no thread, and can be cancelled."""
+    """Send a long-running command, like `ask` but asynchronously. This needs no thread, and can be cancelled."""
     import asyncio  # a disk's process starts faster without it
 
     line = b""
@@ -79,7 +79,7 @@ def answers(directory: Path) -> bool:
 
 
 def listen(directory: Path) -> socket.socket:
-    """Raises ClusterError if the directory has a disk already."""
+    """Return the listening control socket of a directory. Raises ClusterError if the directory has a disk already."""
     server = socket.socket(socket.AF_UNIX)
     try:
         server.bind(_address(directory))

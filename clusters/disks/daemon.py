@@ -71,7 +71,10 @@ class Daemon:
         self.copy(f"{self._below}/.")
 
     def take(self) -> None:
-        """Move the files that were written below the mount onto the disk: a private disk is not seen from outside."""
+        """Move the files that were written below the mount onto the disk.
+
+        Outside processes do not see a private disk, so their writes land in the directory below it.
+        """
         written = list(self._below.iterdir()) if self._way.is_private else []
         if written:
             self.copy(*map(str, written))
@@ -137,18 +140,20 @@ class Daemon:
         return self._server.is_used
 
     def lacked(self) -> list[str]:
-        """Return what programs have asked for in vain since the last `lacked`."""
+        """Return the unsupported features that programs have asked for since the last call."""
         with self._server.lock:
             lacked, self._server.lacked = self._server.lacked, set()
         return sorted(lacked)
 
     def harm(self, how: Any, delay_s: float = 0.0) -> dict[str, int]:
-        """Make the disk "slow", "fail"ing, "full" or "" (healthy); return how many requests the harm before
-        this has affected."""
+        """Set the disk's fault: "slow", "fail", "full", or "" for none.
+
+        Return how many requests the previous fault affected.
+        """
         return {"affected": self._server.harm(how, delay_s)}
 
     def state(self) -> str:
-        """Return "off", "slow", "failing", "full" or "standing still", or ""."""
+        """Return "off", "slow", "failing", "full" or "standing still", or "" for a disk that works."""
         if self._server.points.at is not None:
             return "standing still"
         return "off" if self._server.is_off else {"fail": "failing"}.get(self._server.how, self._server.how)
@@ -213,7 +218,7 @@ class Daemon:
         return {"was_read": flipped.was_read, "was_written": flipped.was_written}
 
     def files(self) -> dict[str, tuple[str, int]]:
-        """Return {path: (a path to its bytes that leads past the disk, the inode there)} of all regular files."""
+        """Return {path: (host path, host inode)} of all regular files. Reading the host path bypasses the disk."""
         contents = [(path, node.content) for path, node in self._server.tree.walk() if node.content]
         return {
             os.fsdecode(path): (f"/proc/{os.getpid()}/fd/{content.fd}", os.fstat(content.fd).st_ino)

@@ -15,7 +15,10 @@ from crosswind.clusters.disks.tree import Tree
 
 
 class Cut:
-    """Cuts the file short when it is made. was_read, was_written: whether a program did that with the file since."""
+    """The truncation of a file. Creating this object truncates the file.
+
+    was_read, was_written: whether a program has read or written the file since then
+    """
 
     def __init__(self, node: Node, size_bytes: int) -> None:
         assert node.content is not None

@@ -70,7 +70,7 @@ class Disk:
         return control.ask(self.path, do, **arguments)
 
     async def wait_for(self, do: str, **arguments: Any) -> Any:
-        """Do as `ask` does, for a command that waits."""
+        """Send a long-running command to the disk's process, like `ask` but asynchronously."""
         return await control.wait_for(self.path, do, **arguments)
 
     def command(self, command: Sequence[str], *, pass_syncs: bool = False) -> list[str]:
@@ -154,7 +154,7 @@ class Disk:
         self.ask("sync_names")
 
     def take(self) -> None:
-        """Move the files that were written to the directory outside, where the disk is private, onto it."""
+        """Move onto a private disk the files that outside processes have written to its directory."""
         self.ask("take")
 
     def slow(self, delay_s: float) -> None:
@@ -170,7 +170,7 @@ class Disk:
         self.harm("full")
 
     def harm(self, how: str, delay_s: float = 0.0) -> None:
-        """how: "slow", "fail" or "full". One harm ends another."""
+        """Start a fault: "slow", "fail" or "full". It replaces the previous fault."""
         self.ask("harm", how=how, delay_s=delay_s)
 
     def state(self) -> str:
@@ -178,7 +178,7 @@ class Disk:
         return str(self.ask("state"))
 
     def heal(self) -> int:
-        """End slow, fail and fill; return how many requests were affected."""
+        """End the fault of `slow`, `fail` or `fill`; return how many requests it affected."""
         return int(self.ask("harm", how="")["affected"])
 
     def flip(self, pick: float) -> dict[str, Any]:
@@ -256,8 +256,10 @@ def check() -> None:
 
 
 def start(directory: Path, *options: str) -> tuple[subprocess.Popen[str], dict[str, Any]]:
-    """Start the process of a disk; return it, and what it said. With the option --stay it outlives us.
-    Raises ClusterError."""
+    """Start the process of a disk; return the process and its first message, parsed.
+
+    With the option --stay it outlives this process. Raises ClusterError.
+    """
     process = subprocess.Popen(
         [sys.executable, "-m", "crosswind.clusters.disks.daemon", *options, "--", str(directory)],
         stdin=subprocess.PIPE,

@@ -8,7 +8,10 @@ from crosswind.clusters.disks.node import Node
 
 
 class Flipped:
-    """Flips the bit when it is made. was_read, was_written: whether a program did that with its byte since."""
+    """A flipped bit in a file. Creating this object flips the bit.
+
+    was_read, was_written: whether a program has read or written its byte since then
+    """
 
     def __init__(self, node: Node, offset: int, bit: int) -> None:
         assert node.content is not None
@@ -25,6 +28,6 @@ class Flipped:
         return node is self._node and 0 <= self._offset - offset < size_bytes
 
     def restore(self) -> None:
-        """Flip it back, unless a program has written there: what it wrote is the program's own."""
+        """Flip the bit back, unless a program has overwritten it. The program's new data must stay intact."""
         if not self.was_written and os.pread(self._fd, 1, self._offset) == self._after:
             os.pwrite(self._fd, bytes([self._before]), self._offset)

@@ -57,7 +57,7 @@ Entry = tuple[Node, bytes, Optional[Node]]
 
 @dataclass(frozen=True)
 class Xattr:
-    """An extended attribute, and the value that it has from now on, or had before (None: none)."""
+    """A step that sets an extended attribute to its new value or, as an undo, to its old one. None removes it."""
 
     node: Node
     name: bytes

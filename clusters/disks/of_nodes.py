@@ -26,12 +26,13 @@ LOOK_S = 1.0
 
 
 class Disks:
-    """{node: its disk}, for asyncio. Facts are as nemesis/nemesis.py has them.
+    """The disks of a cluster's nodes, with an asyncio interface. nemesis/nemesis.py defines the facts.
 
-    private: whether only commands made by `command` see the files
-    damaged: the nodes with lasting damage. filled: those whose disk a fault has ever made full
+    private:    whether only commands made by `command` see the files
+    damaged:    the nodes with lasting damage
+    filled:     the nodes whose disk a fault has ever made full
     pass_syncs: whether sync() and syncfs() of the commands made by `command` reach the disks
-    look: for a cluster that learns of exits only when it looks; called before a node's exit is excused, or no longer
+    look:       set by a cluster that must poll for exits; called before `excuses` changes for a node
     """
 
     def __init__(self, *, private: bool = True) -> None:
@@ -163,7 +164,7 @@ class Disks:
         return any(await self._each([node], lambda disk: disk.ask("was_read")))
 
     async def restore(self, node: str) -> Facts:
-        """Flip it back; the node is down (Disk.restore)."""
+        """Undo the flipped bit of a node that is down (Disk.restore)."""
         self._failing.discard(node)
         did: Facts = (await self._each([node], Disk.restore))[0]
         return did
@@ -183,7 +184,7 @@ class Disks:
         return disk_trouble(disk.path.parent) or reason(logs, code, was_filled=True)
 
     def expect_all(self) -> None:
-        """Raise ClusterError if something else than a fault has ended a disk."""
+        """Raise ClusterError if a disk has ended although no fault ended it."""
         for node, disk in self._disks.items():
             if (code := disk.exit_code()) is not None:
                 why = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
@@ -215,8 +216,7 @@ class Disks:
 
 
 class HasDisks(ABC):
-    """A base for clusters whose nodes may be on disks, with their faults. Verbs and facts are as nemesis/nemesis.py has
-    them."""
+    """A base for clusters that support disk faults. nemesis/nemesis.py defines the verbs and facts."""
 
     in_containers = False
 
@@ -304,11 +304,11 @@ class HasDisks(ABC):
         return {"was_read": was_read, "refused": not accepted, "runs": runs}
 
     async def _refuses(self, node: str) -> bool:
-        """Wait for a damaged node that was started, and return whether it has refused."""
+        """Wait for a node that was just started, and return whether it has damaged files and does not come up."""
         return node in self.damaged_nodes() and not await self._answers(node)
 
     async def _answers(self, node: str, for_s: float = 0.0) -> bool:
-        """Wait until a node that was started answers or ends. Return whether it answered, and ran for so long."""
+        """Wait until a started node answers or ends. Return whether it answered, and still ran `for_s` later."""
         deadline_s = time.monotonic() + STARTED_WITHIN_S
         while await self._runs(node) and time.monotonic() < deadline_s:
             if node in await self.statuses():

@@ -29,7 +29,7 @@ _VERBS = "|".join(dict.fromkeys(call for call, _ in CALLS.values()))
 
 @dataclass(frozen=True, eq=False)
 class Held:
-    """A call that waits. thread: its caller"""
+    """A call that the disk holds back. `thread` is the id of the calling thread."""
 
     thread: int
     carry_out: Callable[[], None]
@@ -94,7 +94,7 @@ class Points:
             return {point_of(call): count for call, count in self._seen.items()}
 
     def record(self) -> list[str]:
-        """Return the calls since the last `record`, in order, and record anew."""
+        """Return the calls since the last `record`, in order, and start a new recording."""
         with self._changed:
             recorded, self._recorded = self._recorded, []
             return recorded or []
@@ -110,7 +110,7 @@ class Points:
                 self._armed = _Armed(None if points is None else frozenset(points), frozenset(but), nth)
 
     def disarm(self) -> str | None:
-        """Wait for no point any more. Return the point at which the disk stands already, and goes on standing."""
+        """Stop waiting for a crash point. If the disk already stands still, it stays so, and this returns the point."""
         with self._changed:
             self._armed = None
             self._changed.notify_all()
@@ -122,7 +122,7 @@ class Points:
             return self.at
 
     def release(self, *, fail: bool = False) -> dict[str, Any]:
-        """Disarm, and let the held calls go on. fail: but for the one at the point"""
+        """Disarm, and let the held calls continue. With `fail`, the call at the crash point fails instead."""
         with self._changed:
             self._drop(_is_killed)
             for held in self._held:
@@ -139,7 +139,7 @@ class Points:
             self.release()
 
     def _watch(self, first: Held) -> None:
-        """Answer the threads that were killed: they cannot end before that."""
+        """Answer the held calls of killed threads while the disk stands still. They cannot end without an answer."""
         with self._changed:
             while self._first is first:
                 self._drop(_is_killed)

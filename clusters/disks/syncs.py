@@ -46,7 +46,7 @@ _OLDEST_LINUX = (5, 8)
 
 
 def command(directory: "os.PathLike[str]") -> list[str]:
-    """Return the words that go before a command."""
+    """Return the prefix that runs a command with its syncs passed on to the disk of this directory."""
     return [sys.executable, "-I", "-S", __file__, os.fspath(directory)]
 
 

@@ -1,4 +1,4 @@
-"""The directories and files of a disk, and what undoes the changes that were never synced."""
+"""Keeps the directories and files of a disk, and the data that is needed to undo their unsynced changes."""
 
 from __future__ import annotations
 
@@ -79,13 +79,13 @@ class Tree:
         self.changed: set[Node] = set()
 
     def follow(self) -> None:
-        """Make everything durable, and log the changes from now on. The log knows only the one journal."""
+        """Make everything durable, and log the changes from now on. The log assumes a single journal, not `strict`."""
         assert not self._strict
         self.sync_all()
         self.unsynced = Unsynced()
 
     def successor(self) -> Tree:
-        """Return an empty tree that goes on with this one's numbers of nodes."""
+        """Return an empty tree that continues this tree's sequence of inode numbers."""
         tree = Tree(self.store, self.root.uid, self.root.gid, strict=self._strict)
         tree._numbers = self._numbers
         return tree
@@ -111,7 +111,7 @@ class Tree:
         return node
 
     def change(self, *entries: Entry) -> None:
-        """Give names to nodes, or remove them, in one step."""
+        """Add, replace or remove directory entries in one atomic step."""
         before = tuple((folder, name, folder.entries.get(name)) for folder, name, _ in entries)
         self._step(entries, before[::-1])
         for folder, name, node in entries:
@@ -151,7 +151,7 @@ class Tree:
             return content.write(offset, data)
 
     def blank(self, content: Content, offset: int, end: int) -> None:
-        """Put zeros there, but not beyond the end of the file."""
+        """Fill a range of a file with zeros, but not beyond its end."""
         end = max(offset, min(end, content.size_bytes))
         with self.unsynced.writing(content, offset, end, 0) if self.unsynced else contextlib.nullcontext():
             content.blank(offset, end)
@@ -165,7 +165,10 @@ class Tree:
             self._resized.add(content)
 
     def sync(self, node: Node, *, only_data: bool = False) -> None:
-        """only_data: as fdatasync, which leaves out attributes that are not needed to read the content."""
+        """Make a file or directory durable, as fsync does.
+
+        only_data: act as fdatasync, which leaves out attributes that are not needed to read the content
+        """
         content = node.content
         takes_blocks = content is not None and content.sync()
         if self.unsynced and content is not None:
@@ -206,7 +209,7 @@ class Tree:
             self.unsynced.journal_written()
 
     def lose_power(self, seed: Torn) -> Lost:
-        """Go back to what is durable, and to as much of the rest as `seed` says."""
+        """Undo the unsynced changes, and return what was lost. `seed` decides how many of them survive nevertheless."""
         draw, zeros = Random(seed) if isinstance(seed, int) else None, seed == "zeros"
         before = self._contents()
         kept = draw.randint(0, len(self._journal)) if draw else len(self._journal) if zeros else 0

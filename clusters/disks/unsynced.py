@@ -69,7 +69,7 @@ class Unsynced:
 
     @contextlib.contextmanager
     def writing(self, content: Content, offset: int, end: int, size_follows: int) -> Iterator[None]:
-        """Log the write that the block makes."""
+        """Log the write that happens inside this `with` block."""
         numbers = range(offset // SECTOR_BYTES, -(-end // SECTOR_BYTES))
         pages = range(offset // PAGE_BYTES, -(-end // PAGE_BYTES))
         new_pages = {page for page in pages if content.is_hole(page * PAGE_BYTES)}
@@ -92,7 +92,10 @@ class Unsynced:
         self.changes = [it for it in self.changes if isinstance(it, Journaled) or it.content is not content]
 
     def journal_written(self) -> None:
-        """Forget all but the writes, and of these what a later truncation has cut off."""
+        """Forget the changes that the journal has made durable.
+
+        Only the writes remain, without the parts that a later truncation has cut off.
+        """
         smallest: dict[Content, int] = {}
         for change in reversed(self.changes):
             if isinstance(change, Resize):
@@ -123,7 +126,7 @@ def cut_off(sectors: dict[int, bytes], size_bytes: int) -> dict[int, bytes]:
 
 
 def _call(step: Step) -> str:
-    """Name a step before it is carried out."""
+    """Describe a step as a call, such as `rename a to b`. Call this before the step is applied."""
     if isinstance(step, Xattr):
         path = step.node.parent.path_of(step.node.name) if step.node.parent else b"."
         return f"{'removexattr' if step.value is None else 'setxattr'} {_shown(path)} ({_shown(step.name)})"

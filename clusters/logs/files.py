@@ -20,14 +20,14 @@ _WILDCARDS = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*"}
 
 
 class Source(NamedTuple):
-    """A local path to a log. inode: what the path must lead to, if it may come to mean another file"""
+    """A local path to a log. `inode` is the expected inode, for a path that may later lead to another file."""
 
     path: str
     inode: int | None = None
 
 
 def log_of(file: str, wanted: Sequence[str]) -> str | None:
-    """Return the log that a file is, or was before its rotation; None if it is none of the wanted ones."""
+    """Return the name of the wanted log to which a file belongs, also after rotation; None if there is no such log."""
     for name in () if file in OUTPUT or file.endswith(_COMPRESSED) else wanted:
         if found := _expression(name).fullmatch(file):
             return found[1]
@@ -48,7 +48,7 @@ def find(directory: Path, wanted: Sequence[str]) -> dict[str, Source]:
 
 
 def fixed_part(name: str) -> str:
-    """Return the file, or the directory above its first wildcard."""
+    """Return the directory above a pattern's first wildcard, or the whole name if it has no wildcard."""
     return name.partition("*")[0].rpartition("/")[0] if "*" in name else name
 
 

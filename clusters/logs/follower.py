@@ -58,7 +58,7 @@ class LogFollower:
             await asyncio.sleep(min(max(LOOK_S, PAUSE_TIMES * (time.monotonic() - began_s)), SLOWEST_S))
 
     async def read(self, nodes: Iterable[str] | None = None, *, ended: bool = False) -> None:
-        """Read what is new. ended: the nodes write no more, until they are started again"""
+        """Read the new lines of these nodes. `ended` says that they write nothing more until they are started again."""
         for name in self._nodes.keys() & (self._nodes if nodes is None else nodes):
             node = self._nodes[name]
             async with node.turn:
@@ -161,7 +161,7 @@ class _NodeLogs:
 
 
 def _around(found: re.Match[str]) -> str:
-    """Return the line of a match, or its rest from the match on if a headline would end before that.
+    """Return the line of a match. If the match is too far in to show in a headline, start at the match.
 
     No other place is safe for a cut: a secret without its beginning, or without its name, would not be hidden.
     """

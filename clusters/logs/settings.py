@@ -20,7 +20,7 @@ class LogSettings:
 
     @classmethod
     def of(cls, system: Description, role: str) -> LogSettings:
-        """Return what the system and the role say together. Raises ClusterError."""
+        """Return the combined log settings of the system and the role. Raises ClusterError."""
         is_external = role in system.external
         parts = [*([] if is_external else [system]), *filter(None, [system.parts.get(role)])]
         files = [_file(it, system) for part in parts for it in _listed(part.log_files)]

@@ -37,7 +37,7 @@ class _Read:
         return file.read(len(self.last)) == self.last
 
     def shared_with(self, file: BinaryIO) -> list[tuple[int, int]]:
-        """Return the marks up to which a file has the same bytes."""
+        """Return the leading marks whose checksums also match this file."""
         at, checksum = file.seek(0), 0
         for number, mark in enumerate(self.marks):
             checksum, at = zlib.crc32(file.read(mark[0] - at), checksum), mark[0]

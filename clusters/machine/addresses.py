@@ -38,9 +38,11 @@ Pair = tuple[str, str]
 
 @dataclass(frozen=True, slots=True)
 class Book:
-    """The addresses of a cluster. links: {(source, destination): the address through which the source
-    connects}.
-    grpc: a node's gRPC services; a store's S3 server."""
+    """The addresses of a cluster.
+
+    grpc:  the address of each node's gRPC services, or of a store's S3 server
+    links: {(source, destination): the address through which the source connects}
+    """
 
     grpc: dict[str, Address]
     http: dict[str, Address]
@@ -162,7 +164,7 @@ def _can_bind(host: str) -> bool:
 
 
 def lock(number: int) -> int | None:
-    """Leases a block; None: it is taken."""
+    """Lock a block, and return the descriptor of the lock; None if the block is taken."""
     lock_fd = os.open(own_directory() / f"block-{number}.lock", os.O_RDWR | os.O_CREAT, 0o600)
     try:
         fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -12,7 +12,7 @@ _NOT_OURS = (*WEB_PROXIES, "aws_")
 
 
 def inherited_environment() -> Mapping[str, str]:
-    """Return our environment for nodes: without proxies and AWS accounts, and Python logs without delay."""
+    """Return this process' environment for nodes, without proxy and AWS settings, and with unbuffered Python output."""
     kept = {key: value for key, value in os.environ.items() if not key.lower().startswith(_NOT_OURS)}
     if directory := kept.get("TLS_DIR"):  # the nodes have working directories of their own
         kept["TLS_DIR"] = str(Path(directory).absolute())

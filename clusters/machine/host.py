@@ -123,7 +123,7 @@ def obeyed(code: int | None) -> bool:
 
 
 def told_to_end(code: int) -> str | None:
-    """Return why a node that had served ended with this code, if its system may not be to blame."""
+    """Return an explanation if this exit code suggests that another process told a serving node to end; else None."""
     said = f"another process told it to end, or it gave up by itself (exit code {code})"
     return said if code in _TOLD else None
 

@@ -73,7 +73,7 @@ def become_admin() -> None:
 
 
 def resign() -> None:
-    """Keep the capabilities of `become_admin` from the program that this process executes next."""
+    """Drop the ambient capabilities of `become_admin`, so that the next executed program does not inherit them."""
     _call("prctl", _PR_CAP_AMBIENT, _AMBIENT_CLEAR, 0, 0, 0)
 
 

@@ -136,8 +136,10 @@ def _error(message: str, crash: str) -> ClusterError:
 
 
 async def serve(requests: asyncio.StreamReader, verbs: object, tell: Tell) -> bool:
-    """Answer requests: each verb is a coroutine of `verbs`. Return when there are no more requests, and
-    whether the other end has ended in order."""
+    """Answer each request by calling the coroutine of `verbs` that it names.
+
+    Return when there are no more requests: True if the other end said goodbye, False if it just disappeared.
+    """
     answering: dict[asyncio.Task[None], None] = {}
     try:
         # A killed harness may leave an incomplete line.

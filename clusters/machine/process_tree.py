@@ -87,7 +87,7 @@ def command_line(pid: int) -> bytes:
 
 
 def busiest(states: Iterable[str]) -> str:
-    """Return the state of a whole from those of its parts: active, else stopped, else ended."""
+    """Return the most active of some process or thread states: running before stopped, and stopped before ended."""
     return min(states, key=lambda state: (state in STILL, state in ENDED), default="")
 
 

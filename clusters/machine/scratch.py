@@ -68,7 +68,7 @@ def clear(within_s: float = 0.0, parent: int | None = None) -> None:
 
 
 def link_of(token: str) -> Path:
-    """Return a path that any user can make on any machine."""
+    """Return the path of a token's link. It is in /tmp, so that any user can create it on any machine."""
     return Path("/tmp", f"crosswind-ssh-{token}")
 
 
@@ -92,7 +92,7 @@ def _leave_when_asked() -> None:
 
 
 def leave(number: int, frame: object) -> None:
-    """Handle a signal: end this process by it at once, and have another one remove what is left behind then."""
+    """Handle a signal: start a process that cleans up after this one, then die of the signal at once."""
     code = f"import sys; from {__name__} import clear; sys.stdin.read(); clear({UNMOUNTED_WITHIN_S}, {os.getpid()})"
     subprocess.Popen(
         [sys.executable, "-c", code],
@@ -121,7 +121,10 @@ def _home(place: Path) -> Path:
 
 
 def _is_ours(directory: Path) -> bool:
-    """Another user may have put a link there, to have us remove what it leads to."""
+    """Return whether a path is a real directory of this user.
+
+    Another user may have put a link there, to have us remove what it leads to.
+    """
     try:
         status = directory.lstat()
     except FileNotFoundError:

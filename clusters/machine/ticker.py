@@ -51,7 +51,7 @@ def main(path: Path) -> None:
 
 
 async def time_this_loop(path: Path, now_ns: int) -> None:
-    """Report how late this process does what is due, until cancelled. now_ns: CLOCK_MONOTONIC at the call"""
+    """Log how late this process' event loop runs timers, until cancelled. `now_ns` is CLOCK_MONOTONIC at the call."""
     with path.open("a", buffering=1) as file:
         while True:
             await asyncio.sleep(PERIOD_NS / 1e9)
@@ -83,7 +83,7 @@ def _time_syncs(probe_fd: int, file: TextIO) -> None:
 
 
 def _report(file: TextIO, due_ns: int) -> int:
-    """Write a line if it is late; return the time in ns."""
+    """Log the lag if `due_ns` is too long past, and return the current time in ns."""
     now_ns = time.monotonic_ns()
     if now_ns - due_ns > REPORTED_LAG_NS:
         file.write(f"[{now_ns}, {now_ns - due_ns}]\n")

@@ -68,8 +68,11 @@ class Links(ABC):
         return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in harmed.items()]
 
     async def poll(self, node: str, ask: Callable[[], Awaitable[T]]) -> T | None:
-        """Ask a node a question of the harness. Return None instead while the clients' link to it is harmed, where
-        the question would pass for proof."""
+        """Send a node a status request of the harness, and return the answer.
+
+        While the clients' link to the node has a fault, return None instead, since the request's packets would count
+        as proof of the fault.
+        """
         if reset_s := self._reset_s.get(node):
             await asyncio.sleep(reset_s + BETWEEN_RESETS_S - time.monotonic())
         if reset_s != self._reset_s.get(node) or any(node in link for link, _ in self._of_clients):
@@ -115,7 +118,10 @@ class Links(ABC):
         return await until(lambda: self.counts(links, faults), self.seen_within_s, POLL_S, are_seen)
 
     async def reset(self, links: Sequence[Pair]) -> Facts:
-        """End connections at the second end of each link, but never at the clients: they are to see a reset."""
+        """Reset the connections of each link at its second end, and return the counts.
+
+        If that end is the clients, reset at the node instead, so that the clients receive a TCP reset.
+        """
         once = {frozenset(link): link for link in reversed(links)}.values()
         at: dict[str, dict[str, str]] = {}  # {node: {peer: their link}}
         for a, b in once:
@@ -190,7 +196,10 @@ class Network(Links):
         await self._pipe.close(STANDS_STILL_S)
 
     async def move(self, ends: Mapping[str, End], others: Collection[str] = ()) -> None:
-        """Say where the ends are now; their faults go on there. others: addresses of containers that are no ends"""
+        """Tell the shaper where the ends are now, so that their faults continue there.
+
+        others: the addresses of the containers that are not ends of links
+        """
         await self.ask("move", ends={name: asdict(end) for name, end in ends.items()}, others=list(others))
 
     async def ask(self, verb: str, **arguments: Any) -> Any:
@@ -210,7 +219,7 @@ class Network(Links):
 
 
 class HasNetwork:
-    """A base for clusters with a Network. Verbs and facts are as nemesis/nemesis.py has them."""
+    """A base for clusters with a Network. nemesis/nemesis.py defines the verbs and facts."""
 
     _network: Network | None = None
 

@@ -34,7 +34,7 @@ CALLS: dict[int, tuple[str, int | None]] = {
 
 
 def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None:
-    """Return the name of a request of CALLS, or None if no crash point is there."""
+    """Return the name of a request of CALLS, or None if the request is not a crash point."""
     if op == Op.WRITE and protocol.WRITE.unpack_from(body)[3] & protocol.FROM_CACHE:
         return None  # the kernel writes mapped pages back, which it also does for a killed program
     if op == Op.SETATTR and not protocol.SETATTR.unpack_from(body)[0] & Set.SIZE:
@@ -63,5 +63,5 @@ def is_mkstemp(create: memoryview) -> bool:
 
 
 def point_of(call: str) -> str:
-    """Return the side of a call at which a crash tells most: before data is written, after a name has changed."""
+    """Return a call's most revealing crash point: before data is written, or after a name has changed."""
     return f"{'before' if call.startswith(('write', 'sync', 'allocate')) else 'after'} {call}"

@@ -23,7 +23,7 @@ CONFINED = "AppArmor may allow it only below your home directory, /tmp, /mnt or 
 
 
 class Way(Protocol):
-    """How to mount. The methods raise OSError or ClusterError.
+    """A backend that mounts a file system. The methods raise OSError or ClusterError.
 
     is_private: only processes that join this one's namespaces see the files. Nothing is left behind when all
         have ended, however they end
@@ -32,13 +32,13 @@ class Way(Protocol):
     is_private: bool
 
     def mount(self, directory: Path) -> int:
-        """Return the descriptor of the kernel's requests, which does not block."""
+        """Mount the directory, and return the non-blocking descriptor from which the kernel's requests are read."""
 
     def unmount(self, directory: Path) -> None: ...
 
 
 class Direct:
-    """Mounts by itself: in namespaces of its own, or visible to everybody, which takes root."""
+    """The backend that calls mount(2): in private namespaces, or visibly for all processes, which needs root."""
 
     def __init__(self, *, private: bool) -> None:
         self.is_private = private
@@ -62,7 +62,7 @@ class Direct:
 
 
 class Helped:
-    """Has a setuid program mount, which most distributions install."""
+    """The backend that mounts through fusermount3, a setuid program that most distributions install."""
 
     is_private = False
 
@@ -92,9 +92,9 @@ class Helped:
 
 
 def find_way(directory: Path, *, private: bool) -> Way:
-    """Return the first way that works for this directory.
+    """Return the first backend that can mount this directory.
 
-    private: only for processes that join, if possible; else visible to all processes of this user
+    private: if possible, only processes that join see the files; otherwise all processes of this user do
     Raises ClusterError, which says why there is none and what to do.
     """
     if not sys.platform.startswith("linux"):
@@ -159,13 +159,15 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
 
 
 def enter_new_namespaces() -> None:
-    """Get a view of our own on the mounts. An ordinary user needs a user namespace for that, in which it
-    stays the same user."""
+    """Move this process into a new mount namespace.
+
+    An ordinary user also needs a new user namespace for that, and keeps the same user id in it.
+    """
     namespaces.unshare(namespaces.MOUNTS | (namespaces.USERS if needs_user_namespace() else 0))
 
 
 def needs_user_namespace() -> bool:
-    """Return False for root, and among hosts, which have one already."""
+    """Return whether mounting needs a new user namespace. It does not for root, or on hosts, which have one already."""
     return os.geteuid() != 0 and not namespaces.has("sys_admin")
 
 

@@ -1,4 +1,4 @@
-"""Answers the kernel's requests, and harms the disk: off, slow, failing or full."""
+"""Answers the kernel's requests, and injects the disk's faults: off, slow, failing or full."""
 
 from __future__ import annotations
 
@@ -134,7 +134,7 @@ class Server:
             self._handle(device, view[:length])
 
     def turn_off(self) -> None:
-        """From now on, every request fails."""
+        """Turn the power off, so that every later request fails."""
         self.points.crash(self._turn_off)
 
     def _turn_off(self) -> None:
@@ -143,8 +143,7 @@ class Server:
         self._release_slow()
 
     def harm(self, how: Harm, delay_s: float = 0.0) -> int:
-        """Make the disk slow, failing, full or ("") healthy; return how many requests the harm before this
-        has affected."""
+        """Make the disk slow, failing, full or ("") healthy; return how many requests the previous fault affected."""
         with self.lock:
             harmed, self._harmed = self._harmed, 0
             self.how, self._delay_s = how, delay_s
@@ -201,7 +200,7 @@ class Server:
         _answer(device, number, self._act(op, of, memoryview(body), who))
 
     def _act(self, op: int, of: int, body: memoryview, who: Who) -> bytes | int:
-        """Return the answer, or an error's number."""
+        """Handle one request, and return its answer or an errno."""
         act = self._answers.get(op)
         if act is None:
             return errno.ENOSYS  # the kernel does not ask again, and does without
@@ -219,7 +218,7 @@ class Server:
                 return errno.EIO
 
     def _forget(self, op: int, of: int, body: memoryview) -> None:
-        """The kernel needs a node no longer."""
+        """Handle a FORGET request: drop the nodes to which the kernel no longer holds a reference."""
         forgotten: Iterable[tuple[int, int]] = ()
         if op == Op.FORGET:
             forgotten = [(of, *protocol.FORGET.unpack_from(body))]
@@ -415,7 +414,11 @@ def _find(folder: Node, name: bytes) -> Node:
 
 
 def _ioctl(node: Node, body: memoryview, who: Who) -> bytes:
-    """Refuse it. Those of type `f` are a file system's, such as chattr's; ext4 refuses those of terminals too."""
+    """Refuse an ioctl.
+
+    Only those of type `f`, such as chattr's, count as unsupported, since they are meant for file systems. ext4 also
+    refuses the others, such as those of terminals.
+    """
     _, _, command = protocol.IOCTL.unpack_from(body)
     if command >> 8 & 0xFF == ord("f"):
         raise Unsupported(f"ioctl {command:#x}", errno.ENOTTY)

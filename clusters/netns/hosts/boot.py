@@ -54,7 +54,10 @@ class Host:
 
     @staticmethod
     def number_from(pid: int) -> None:
-        """Let pids follow this one. Otherwise all nodes have pid 2, and old pid files name processes that run."""
+        """Make the host's next pids start after `pid`.
+
+        Otherwise every node has pid 2, and old pid files name running processes.
+        """
         with contextlib.suppress(OSError):
             Path("/proc/sys/kernel/ns_last_pid").write_text(str(pid))
 

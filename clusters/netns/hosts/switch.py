@@ -77,7 +77,7 @@ class Switch:
         _in_new_thread(joined)
 
     def _claim(self) -> None:
-        """Take the clients' host: an abstract socket's name exists once in each network namespace."""
+        """Reserve the clients' host by binding an abstract socket, whose name is unique in a network namespace."""
         with socket.socket(socket.AF_UNIX) as claim:
             try:
                 claim.bind("\0crosswind-hosts")

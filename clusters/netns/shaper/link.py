@@ -59,7 +59,7 @@ class Link:
         return self._delay_s + float(self.faults.get("delay", (0,))[0]) / 1e3
 
     def harm(self, faults: Mapping[str, Any]) -> None:
-        """Begin faults, or change their amounts. Each draws from its own stream, whatever came before."""
+        """Begin faults, or change their amounts. Each has its own random stream, independent of earlier faults."""
         for name in faults.keys() - self.faults.keys():
             self._begun[name] += 1
             self._draws[name] = Random(f"{self._seed}/{name}/{self._begun[name]}")
@@ -199,7 +199,7 @@ class Link:
         return draws.uniform(max_ms / 2, max_ms) / 1e3
 
     def _let_follow(self, overtaken: bool) -> None:
-        """Deliver the packets that were set aside, the last one first. Only those that were overtaken count."""
+        """Deliver the packets that `reorder` set aside, the last one first. Count only those that were overtaken."""
         if self._patience:
             self._patience.cancel()
             self._patience = None

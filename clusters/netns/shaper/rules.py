@@ -34,7 +34,11 @@ Expressions = list[Any]
 
 
 class Rule(NamedTuple):
-    """peer: the address, or the published port, at the other end. queue: None lets the packets pass."""
+    """A rule that sends the packets of one peer to a queue.
+
+    peer:  the address, or the published port, at the other end
+    queue: the queue's number; None lets the packets pass
+    """
 
     chain: str
     peer: str | tuple[str, int, bool]

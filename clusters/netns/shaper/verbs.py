@@ -28,7 +28,7 @@ Pairs = list[list[str]]
 
 
 class _Entered:
-    """An end with our rules and queues in it."""
+    """An end in whose network namespace the shaper has installed its rules and queues."""
 
     def __init__(self, name: str, end: End, namespace: Namespace) -> None:
         self.end, self.namespace = end, namespace
@@ -66,7 +66,7 @@ class Shaper:
         self._seed, self._delay_s = seed, delay_ms / 1e3
 
     async def callers(self, node: str, port: int) -> list[int]:
-        """Return the other ends' ports of the connections to a node's port."""
+        """Return the source ports of the connections to a node's port."""
         return self._ends[node].connections.to_port(port)
 
     async def spare(self, ports: list[list[int]]) -> None:
