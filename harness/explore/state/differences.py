@@ -45,6 +45,8 @@ class Difference:
         if self.kind == "different":
             columns = ", ".join(dict.fromkeys(f"`{path}`" for path in self.paths[:3]))
             said = f"differs in {columns}" if columns else "has another change of the row"
+            if self.wanted and "delete" in (fact.kind, self.wanted.kind):
+                said = "has lost a row" if fact.kind == "delete" else "still has a row"
         elif self.kind == "doubled":
             said = "has the row twice" if fact.kind == "insert" else "has lost the row twice"
         elif self.kind == "missing":

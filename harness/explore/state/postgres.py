@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, TypeVar
 
 from crosswind.harness.explore.state.postgres_wire import Connection, Refused
 from crosswind.harness.explore.state.tracker import (
@@ -83,6 +83,7 @@ _END_BLOCKERS = """
     where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()
         and xact_start < now() - interval '1 s'
         and pid in (select pid from pg_locks where locktype = 'relation' and mode <> 'AccessShareLock')"""
+_T = TypeVar("_T")
 _LOCKED = ("55P03", "40P01")
 _FIELD = re.compile(r'[(,](?:"((?:[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
 
@@ -207,7 +208,7 @@ class Database:
     def _label(self, name: str) -> str:
         return self.prefix + name.removeprefix("public.").replace('"', "")
 
-    def _patiently(self, work: Callable[[], Any], *, may_end: bool = True) -> Any:
+    def _patiently(self, work: Callable[[], _T], *, may_end: bool = True) -> _T:
         """Repeat work that meets a lock or a restarted server. may_end: whether to end the holders of locks"""
         began = time.monotonic()
         while True:

@@ -85,7 +85,7 @@ class Keys:
             store = self._store
             login = {"username": store.user or None, "password": store.password or None, "protocol": 2}
             connect = library("redis").Connection
-            self._connections = _, listener = tuple(  # type: ignore[assignment]
+            self._connections = _, listener = tuple(
                 connect(host=store.address[0], port=store.address[1], socket_timeout=ANSWER_S, **login)
                 for _ in range(2)
             )

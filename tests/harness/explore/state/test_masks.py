@@ -68,6 +68,12 @@ def test_a_time_that_was_chosen_counts_to_the_minute():
     assert said(masks, moved("11:00"), moved("10:00")) == ["`visits` differs in `at`"]
 
 
+def test_a_row_that_was_updated_in_place_of_deleted_is_still_there():
+    updated, deleted = ((Change("checks", "1", {"n": "1"}, it),) for it in ({"n": "2"}, None))
+    assert said(Masks(), updated, deleted) == ["`checks` still has a row"]
+    assert said(Masks(), deleted, updated) == ["`checks` has lost a row"]
+
+
 def test_a_touch_only_renews_times():
     old = {"id": "1", "seen": at(days=-9), "paid": None, "until": at(days=3), "n": "1"}
 
