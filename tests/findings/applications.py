@@ -149,11 +149,22 @@ def test_a_pause_or_a_rename_undoes_a_ping(hc, action):
     assert shows(race)
 
 
-def test_a_rename_brings_a_deleted_check_back(hc):
+def test_a_rename_undoes_a_pause(hc):
     def race():
         code = new_check(hc)
-        rename = partial(hc.submit, f"/checks/{code}/name/", name="nightly")
-        _, deleted = hc.app.together(rename, partial(hc.call, f"/api/v3/checks/{code}", method="DELETE"))
+        changes = (partial(hc.submit, f"/checks/{code}/{it}/", name="nightly") for it in ("name", "pause"))
+        return hc.app.together(*changes) == [200, 200] and hc.value("select status from api_check") == "new"
+
+    log_in(hc)
+    assert shows(race)
+
+
+@pytest.mark.parametrize("action", ["pause", "name"])
+def test_a_pause_or_a_rename_brings_a_deleted_check_back(hc, action):
+    def race():
+        code = new_check(hc)
+        change = partial(hc.submit, f"/checks/{code}/{action}/", name="nightly")
+        _, deleted = hc.app.together(change, partial(hc.call, f"/api/v3/checks/{code}", method="DELETE"))
         return deleted == 200 and hc.value("select count(*) from api_check")
 
     log_in(hc)
