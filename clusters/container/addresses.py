@@ -10,7 +10,7 @@ from crosswind.clusters.netns.ends import End
 
 
 def end_of(facts: Facts) -> End:
-    """Return a running container as an end of links. All of it may change at each start."""
+    """Return a running container's network namespace, addresses and published ports. Each start may change them."""
     published = {
         (port.partition("/")[2], int(binding["HostPort"]), ":" in binding["HostIp"])
         for port, bindings in (facts["NetworkSettings"]["Ports"] or {}).items()
@@ -21,7 +21,7 @@ def end_of(facts: Facts) -> End:
 
 
 def machine_of(containers: Iterable[Facts]) -> End:
-    """Return this machine as the containers see it. Its own network is never touched."""
+    """Return this machine as the containers see it. It gets no namespace, so faults never change its network."""
     return End("", _in_networks(containers, "Gateway", "IPv6Gateway"))
 
 

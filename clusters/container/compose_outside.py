@@ -115,7 +115,10 @@ def _own_names(users: Facts) -> set[str]:
 
 
 def _is_own_address(host: str, users: Facts) -> bool:
-    """Return whether an IP address is the container itself, or in a subnet of the file. A gateway is this machine."""
+    """Return whether an IP address is the container's own, or in a subnet of the file.
+
+    A gateway's address does not count, since it is this machine.
+    """
     with contextlib.suppress(ValueError):
         address = ip_address(host)
         pools = [

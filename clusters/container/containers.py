@@ -66,7 +66,7 @@ class Containers:
         return await self._each(sites, self._pause)
 
     async def resume(self, sites: Sequence[str]) -> Facts:
-        """Unfreeze containers, and ignore those that are not frozen. The same facts."""
+        """Unfreeze containers, and ignore those that are not frozen. Return facts like those of `pause`."""
         return await self._each(sites, self._resume)
 
     async def still_frozen(self, sites: Sequence[str]) -> list[str]:
@@ -114,7 +114,7 @@ class Containers:
         return condition
 
     async def _note_exit(self, site: str, condition: Condition) -> str | None:
-        """Note the exit of a container that should run. Return the reason instead if it is not the system's."""
+        """Record an unexpected exit. If the system under test did not cause it, return the cause instead."""
         if condition.runs:
             return None
         is_excused = site in self._damaged() or (self.disks and self.disks.excuses(site))

@@ -42,7 +42,7 @@ _OF_THE_NETWORK += ("dns", "dns_search", "dns_opt", "extra_hosts", "expose")
 
 
 def role_of(service: str) -> str:
-    """Return the role of a service. The name "client" stands for the test."""
+    """Return the role name of a service. A service called "client" is renamed, since that name means the test."""
     return "client-service" if service == "client" else service
 
 
@@ -233,7 +233,10 @@ def take(stack: Stack) -> Holders:
 
 
 async def give_back(holders: Holders, *, are_sound: bool) -> None:
-    """End the use of holders. Keep them if they are sound, and a block of `keeping` is open."""
+    """Empty the holders, and keep them for the next cluster if they work and `keeping` is active.
+
+    Otherwise remove them.
+    """
     try:
         await holders.empty()
     except ClusterError:  # a start that has failed may not have made all containers

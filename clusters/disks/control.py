@@ -121,5 +121,5 @@ def serve(server: socket.socket, carry_out: Callable[[str, dict[str, Any]], Any]
 
 
 def _address(directory: Path) -> str:
-    """An abstract name: it needs no file, and is gone with the process."""
+    """Return the name of a disk's control socket. It is abstract, so it needs no file and ends with the process."""
     return f"\0crosswind-disk-{hashlib.sha256(os.fsencode(os.path.realpath(directory))).hexdigest()}"

@@ -128,7 +128,7 @@ class Daemon:
         self._attach()
 
     def describe(self, state: list[Any]) -> tuple[str, list[int], list[str]]:
-        """Return a crash state in words, its changes that have overtaken another, and the verbs of all changes."""
+        """Return a crash state's description, its changes that overtook another, and the verbs of all changes."""
         assert self._crashed
         verbs = [str(change).partition(" ")[0] for change in self._crashed.changes]
         return self._crashed.describe(State(*state)), self._crashed.overtakers(State(*state)), verbs
@@ -232,7 +232,7 @@ class Daemon:
         self._detach()
 
     def carry_out(self, do: str, arguments: dict[str, Any]) -> Any:
-        """Raises OSError, or ClusterError if the disk itself has failed."""
+        """Run the command `do`, and return its result. Raises OSError, or ClusterError if the disk has failed."""
         if self._server.bug:
             raise ClusterError(f"the disk has failed:\n{self._server.bug}")
         return getattr(self, do)(**arguments)

@@ -45,7 +45,7 @@ class Disks:
         self.look: Callable[[str], Awaitable[object]] | None = None
 
     async def mount(self, directories: Mapping[str, Path]) -> None:
-        """Raises ClusterError where nothing can be mounted."""
+        """Create each node's directory, and mount a disk on it. Raises ClusterError if that is not possible."""
         for directory in directories.values():
             directory.mkdir(parents=True)
         mounting = [asyncio.to_thread(Disk, path, private=self._private) for path in directories.values()]
@@ -175,7 +175,7 @@ class Disks:
         return is_gone or node in self._failing or node in self.damaged
 
     def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None:
-        """Return why this host is to blame for the exit of a node with these logs, if it is."""
+        """Return the problem of this host that caused a node's exit, by its logs and exit code; else None."""
         if not self.filled:
             return reason(logs, code)
         # The logs cannot tell the fault from a host that is really full, so look at the host's disk.

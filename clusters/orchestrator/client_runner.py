@@ -46,7 +46,7 @@ class Carrier:
         self._observer: Observer | None = None
 
     async def open(self, service: Service, client_id: str, deadline_s: float, **how: Any) -> dict[str, Any]:
-        """Open a client. how: the arguments of the service's client class."""
+        """Open a client, and pass `how` on to the service's client class."""
         self._clients[client_id] = _CLIENTS[service](client_id=client_id, tls=self._tls, **how)
         return await _fate(self._clients[client_id].open(deadline_s))
 
@@ -59,7 +59,7 @@ class Carrier:
         del self._clients[client_id]
 
     async def observe(self, **how: Any) -> None:
-        """Start an observer. how: the arguments of Observer."""
+        """Start an observer, and pass `how` on to Observer."""
         self._observer = Observer(tls=self._tls, **how)
 
     async def serving(self, node: str, within_s: float) -> bool:

@@ -97,7 +97,7 @@ def check_images() -> None:
 
 
 def on_disks(disks: Mapping[str, Path], into: Path) -> Path:
-    """Write a file that puts the log of each node into this directory, and not its event log. Return the file."""
+    """Write a Compose override that puts each node's WAL on its disk, but not its event log. Return the file."""
     nodes = {
         node: {
             "environment": {"DATA_DIR": "/data/disk", "EVENT_DIR": "/data"},

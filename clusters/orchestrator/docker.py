@@ -226,7 +226,7 @@ class DockerCluster(Observed, HasDisks):
     # Links.
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        """Cut packets. This cluster cannot cut messages alone."""
+        """Drop all packets on these links. Raises ClusterError for a cut of messages, which is not supported."""
         if kind != "packets":
             raise ClusterError(f"the Docker cluster cannot cut {kind}, only packets")
         up = self._running("cut")
@@ -244,7 +244,7 @@ class DockerCluster(Observed, HasDisks):
         return facts
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
-        """Return the facts of `cut`, up to now. They count the bytes of all packets."""
+        """Return the current facts of `cut`. They count the bytes of all packets."""
         up = self._running("link_evidence")
         counts = await up.firewall.counts([*links, *_reversed(links)])
         facts = {}

@@ -22,7 +22,11 @@ CHAIN = "CROSSWIND"
 
 
 class Firewall:
-    """Cuts links. homes: {site: its address}. container(site): its container's name."""
+    """The iptables rules that cut links between containers.
+
+    homes:           {site: its address}
+    container(site): returns the name of a site's container
+    """
 
     def __init__(self, engine: Engine, homes: Mapping[str, str], container: Callable[[str], str]) -> None:
         self._engine = engine
@@ -60,7 +64,7 @@ class Firewall:
         await self._change(links, cut=True)
 
     async def mend(self, links: Sequence[Pair]) -> None:
-        """Mend links. Idempotent."""
+        """Heal cut links. Idempotent."""
         await self._change(links, cut=False)
 
     async def counts(self, links: Sequence[Pair]) -> dict[Pair, tuple[int, int]]:
@@ -101,7 +105,7 @@ class Firewall:
                 (there.append if cut else there.remove)(a)
 
     async def _list(self, site: str) -> dict[str, tuple[int, int]]:
-        """{source address: (bytes dropped, bytes passed)}."""
+        """Return a site's counters as {source address: (bytes dropped, bytes passed)}."""
         async with self._locks[site]:
             listed = await self._run(site, ["iptables", "-w", "-nvxL", CHAIN])
         found: dict[str, tuple[int, int]] = {}

@@ -205,13 +205,13 @@ class LocalCluster(Observed, Supervised):
         return self._observer
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        """Raises ClusterError for messages over encrypted connections."""
+        """Cut links. Raises ClusterError for a cut of messages if the connections are encrypted."""
         if kind == "messages" and self._tls is not None:
             raise ClusterError("with TLS_DIR set, links cannot see messages, so only packets can be cut")
         return await super().cut(links, kind)
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
-        """Return the facts of `cut`, up to now."""
+        """Return the current facts of `cut`."""
         return await self._ask("evidence", links=list(links))
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:

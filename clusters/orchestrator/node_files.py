@@ -22,7 +22,7 @@ def save_node(directory: Path, into: Path, metrics: bytes | None) -> None:
 
 
 def save_files(files: Mapping[str, bytes], into: Path, metrics: bytes | None) -> None:
-    """Do the same from {file name: content}."""
+    """Save a node's files as `save_node` does, but take them from {file name: content} instead of a directory."""
     into.mkdir(parents=True, exist_ok=True)
     for name, content in files.items():
         if any(fnmatch(name, pattern) for pattern in _KEPT):

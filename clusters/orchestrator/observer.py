@@ -20,7 +20,7 @@ HTTP_TIMEOUT_S = 1.0
 
 
 class Look(Protocol):
-    """Can ask a node for its status, and over HTTP: Observer, or RemoteObserver."""
+    """An object that asks nodes for their status and sends them HTTP requests: Observer or RemoteObserver."""
 
     async def status(self, node: str) -> dict[str, Any] | None: ...
     async def get(self, node: str, path: str) -> tuple[int, bytes] | None: ...

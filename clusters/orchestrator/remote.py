@@ -1,4 +1,4 @@
-"""The harness' side of a carrier: clients and an observer that run in a container."""
+"""Stubs through which the harness calls clients and an observer that run in a container (client_runner.py)."""
 
 from __future__ import annotations
 

@@ -78,7 +78,7 @@ class Shaping:
         return await until(lambda: self._counted(links, next(iter(how))), SEEN_WITHIN_S, POLL_S, are_seen)
 
     async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
-        """End these disturbances. The same facts, from `shape` to now. Idempotent."""
+        """End these disturbances, and return facts like those of `shape`, counted since then. Idempotent."""
         await self._take(links, which)
         return await self._counted(links, which[0])
 

@@ -133,7 +133,7 @@ class SimCluster(Harms):
             self._look()
 
     def _look(self) -> None:
-        """Check now and then what the nodes have not done, until the cluster stops."""
+        """Run the periodic checks of all nodes and workers, and schedule the next round until the cluster stops."""
         if not self._stopped:
             for node in self._nodes.values():
                 if node.checks is not None:
@@ -153,7 +153,7 @@ class SimCluster(Harms):
             self.watching.object("silent-worker", said, self.loop.now_ns, worker)
 
     async def stop(self) -> None:
-        """Idempotent."""
+        """Stop all workers and nodes, and run their final checks. Idempotent."""
         was_stopped, self._stopped = self._stopped, True
         for agent in self._agents.values():
             agent.cancel()
@@ -220,7 +220,7 @@ class SimCluster(Harms):
         return terms(self._nodes[node])
 
     def _changed(self) -> None:
-        """A fault begins or ends now. Check that a majority without faults has made progress until now."""
+        """Note that a fault begins or ends, and check that a healthy majority has made progress until now."""
         watching, now_ns = self.watching, self.loop.now_ns
         if watching is not None:
             bound_ns = self._progress_bound_ns()

@@ -1,5 +1,4 @@
-"""Processes that run already on this machine, whoever started them. Faults harm those that were named, and their
-descendants."""
+"""Injects faults into processes that are already running here. Only the named ones and their descendants are hit."""
 
 from __future__ import annotations
 
@@ -30,10 +29,12 @@ POLL_S = 0.01
 
 
 class NamedProcesses:
-    """Verbs and facts are as nemesis/nemesis.py has them. Nobody here can start a process again that has ended.
+    """Running processes that the user has named as targets of faults. A process that has ended cannot be restarted.
 
-    words: the processes: ids, or names of programs
-    nodes: such as "mydb (pid 4711)", in the same order, once it has started
+    nemesis/nemesis.py defines the verbs and facts.
+
+    words: the ids of the processes, or the names of their programs
+    nodes: names such as "mydb (pid 4711)", in the same order, after `start`
     """
 
     nodes: tuple[str, ...] = ()
@@ -95,7 +96,7 @@ class NamedProcesses:
                 await asyncio.sleep(wait_s)
 
     async def _end(self, nodes: Sequence[str], number: signal.Signals) -> None:
-        """Signal processes while they stand still: the child of one that has ended could not be found."""
+        """Signal processes while they are stopped, since the children of an ended process could not be found."""
         try:
             await self._stop(nodes)
             self._signal(nodes, number)
@@ -146,7 +147,7 @@ class NamedProcesses:
 
 
 def _find(word: str, parents: dict[int, int]) -> int:
-    """Return the process that is meant; of a program that has started itself again, the first."""
+    """Return the pid for a process id or a program's name. If the program has forked itself, return the parent."""
     if word.isdigit():
         if int(word) not in parents:
             raise ClusterError(f"there is no process {word}")

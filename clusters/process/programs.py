@@ -1,4 +1,4 @@
-"""Tells which code some processes run, by what the kernel says of them."""
+"""Finds out from the kernel which executables and scripts some processes run."""
 
 from __future__ import annotations
 

@@ -17,7 +17,7 @@ from crosswind.clusters.proxies.links import CutKind
 
 
 class Supervised(HasDisks):
-    """A base for such clusters. Verbs and facts are as nemesis/nemesis.py has them."""
+    """A base for clusters whose nodes a supervisor runs. nemesis/nemesis.py defines the verbs and facts."""
 
     capabilities = frozenset(
         {"cut", "hold", "pause", "kill", "delay", "clock", "clock-jump", "power", "disk", "disk-files"}
@@ -53,7 +53,7 @@ class Supervised(HasDisks):
         )
 
     def _note_exit(self, facts: Facts) -> None:
-        """Tell what ended by itself from what this host has ended."""
+        """Record an unexpected exit of a node, or fail the cluster if this host caused the exit."""
         node = facts["node"]
         if self._may_end(node):
             return
@@ -82,7 +82,7 @@ class Supervised(HasDisks):
             self._failure.set_result(error)
 
     def _expect_no_failure(self) -> None:
-        """Raises ClusterError if the cluster has failed."""
+        """Raise ClusterError if the cluster has failed."""
         if self._failure.done():
             raise self._failure.result()
 

@@ -36,7 +36,7 @@ class _Slow:
 
 
 class Throttles:
-    """The slow ones among a supervisor's children. A node stays slow when it is started again."""
+    """The CPU throttles of a supervisor's nodes. A node stays slow when it is started again."""
 
     def __init__(self, processes: Processes) -> None:
         self._processes = processes
@@ -53,7 +53,7 @@ class Throttles:
         return {name: slow.facts()}
 
     async def speed_up(self, name: str) -> Facts:
-        """Let it run freely, unless it is paused. The same facts, since `slow_down`."""
+        """End a node's throttle; a paused node stays paused. Return facts like those of `slow_down`, since then."""
         slow = self._slow.pop(name, None)
         if slow is not None and slow.task is not None:
             slow.task.cancel()
@@ -90,7 +90,7 @@ class Throttles:
             send(reversed(tree), signal.SIGCONT)
 
     async def _stop(self, name: str) -> float:
-        """Stop all processes of a node. Return when the last of them got its signal."""
+        """Stop all processes of a node, and return the time at which the last of them got its signal."""
         signalled: dict[int, float] = {}
 
         def stop(pids: list[int], number: signal.Signals) -> None:

@@ -164,10 +164,11 @@ _AT_SYSINFO_EHDR, _DYNSYM = 33, 11
 
 @dataclass(frozen=True)
 class Read:
-    """Count how often a program has read its wrong clock.
+    """The record of a program's reads of its wrong clock.
 
-    last_ns: the true time of the last read; ahead_ns: how far ahead the clock was then
-    true_reads: those of the reads at which a clock that flickers was true. They leave last_ns and ahead_ns alone
+    last_ns:    the true time of the last read
+    ahead_ns:   how far ahead the clock was then
+    true_reads: the reads at which a flickering clock was correct. They do not change last_ns and ahead_ns
     """
 
     reads: int
@@ -190,9 +191,9 @@ class Image:
 
 
 class WallClock:
-    """The wall clock of a running process. Raises OSError if the process has ended, or nobody may change it.
+    """The wall clock of a running process. Raises OSError if the process has ended, or may not be changed.
 
-    at: where its vDSO is; another program of the same process has another
+    at: the address of its vDSO, which changes when the process executes another program
     """
 
     def __init__(self, pid: int) -> None:
@@ -200,7 +201,10 @@ class WallClock:
         self.at = _vdso(pid)
 
     def state(self) -> Literal["running", "inside", "free"]:
-        """Return whether the process may be changed: it stands still, and no thread is inside what we write."""
+        """Return "free" if the process can be patched now: it is stopped, and no thread is in the patched bytes.
+
+        Otherwise return "running" or "inside".
+        """
         state = process_state(self.pid)
         if state in ("", "Z", "X"):
             raise ProcessLookupError(f"process {self.pid} has ended")
@@ -218,19 +222,22 @@ class WallClock:
         return "inside" if inside else "free"
 
     def skew(self, jump_ns: int, since_ns: int, share: float, period_ns: int = 0) -> None:
-        """Make the clock wrong. The process stands still."""
+        """Make the clock wrong. The process must be stopped."""
         of = image()
         self._write(of.room, words(jump_ns, since_ns, share, self.at, of.size, period_ns) + code()[0])
         for place, (_, jump) in of.functions.items():
             self._write(place, jump)
 
     def mend(self) -> None:
-        """Make the clock true. The process stands still. What we wrote stays, since a thread may be there."""
+        """Make the clock correct again. The process must be stopped.
+
+        Only the jumps are removed. The injected code stays, since a thread may be executing it.
+        """
         for place, (original, _) in image().functions.items():
             self._write(place, original)
 
     def read(self) -> Read | None:
-        """Return what the program has seen; None: its clock is true."""
+        """Return the record of the program's clock reads, or None if its clock is not patched."""
         of = image()
         place, (_, jump) = next(iter(of.functions.items()))
         if self._read(place, len(jump)) != jump:
@@ -253,7 +260,7 @@ class WallClock:
 
 
 def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int, period_ns: int = 0) -> bytes:
-    """Return the words in front of the code."""
+    """Pack the clock's parameters and zeroed counters, which precede the injected code in memory."""
     first = (jump_ns, since_ns, round(share * 2**32), period_ns, mapping, size)
     return _WORDS.pack(*first, 0, 0, 0, 0, 0).ljust(CODE_AT, b"\0")
 
@@ -272,7 +279,7 @@ def code() -> tuple[bytes, dict[str, int]]:
 
 @cache
 def image() -> Image:
-    """Return what there is to know of the vDSO. Raises ClusterError where wall clocks cannot be changed."""
+    """Return the parsed vDSO. Raises ClusterError on platforms where wall clocks cannot be changed."""
     if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 2**32:
         raise ClusterError(
             f"wrong wall clocks need Linux on an x86-64 processor, not {sys.platform} on {platform.machine()}"

@@ -75,15 +75,15 @@ class ProcessVerbs:
         return await self.throttles.speed_up(name)
 
     async def programs(self, name: str) -> Facts:
-        """Result: {name: {checksum: path} of the code that its processes run}."""
+        """Return {name: {checksum: path}} for the code that the node's processes run."""
         return {name: await code_of(self.processes.pids(name))}
 
     async def running(self) -> Facts:
-        """Result: {"names": [the processes that have not ended]}."""
+        """Return {"names": [the nodes that have not ended]}."""
         return {"names": list(self.processes.groups().values())}
 
     async def still_harmed(self) -> Facts:
-        """Result: {"said": [a sentence for each fault that lasts]}."""
+        """Return {"said": [a sentence for each fault that is still active]}."""
         return {
             "said": [
                 *self.processes.still_stopped(),

@@ -39,8 +39,10 @@ class Wrong:
     period_ns: int = 0
 
     def note(self, clock: WallClock) -> bool:
-        """Note what a process has seen. Return False for a new one: a fork begins with its parent's clock and counts,
-        and another program with a true clock."""
+        """Record a process' clock reads. Return False if the process is new and its clock has yet to be set.
+
+        A fork starts with its parent's clock and counts, and a newly executed program starts with a correct clock.
+        """
         read = clock.read() if (clock.pid, clock.at) in self.read else None
         if read:
             self.read[clock.pid, clock.at] = read
@@ -74,9 +76,13 @@ class WallClocks:
         return {name: {"pids": [pid for pid, _ in wrong.read]}}
 
     async def unskew(self, name: str) -> Facts:
-        """Make it true again. Facts: {name: {"reads": how often the node has read it, "true_ms" and "gained_ms"}}:
-        how long it had been wrong at the last of these, and how far ahead it was then. "true_reads" counts the
-        reads at which a clock that flickers was true."""
+        """Make a node's clock correct again. Facts: {name: {"reads", "true_ms", "gained_ms", "true_reads"}}.
+
+        reads:      how often the node has read the clock
+        true_ms:    how long the clock had been wrong at the last read
+        gained_ms:  how far ahead it was then
+        true_reads: the reads at which a flickering clock was correct
+        """
         wrong = self._wrong.get(name)
         if wrong is None:
             return {}

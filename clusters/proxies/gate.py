@@ -128,7 +128,7 @@ class Gate:
             request.tap.go_on()
 
     async def rest(self, wait_s: float, limit_s: float) -> bool:
-        """Wait up to wait_s for traffic, and then until nothing moves. Return False if that takes over limit_s."""
+        """Wait up to `wait_s` for traffic, then until all is idle. Return False if that takes over `limit_s`."""
         if wait_s:
             await self._nap(wait_s)
         began_s = time.monotonic()
@@ -163,7 +163,10 @@ class Gate:
         return named - {tap.link[0] for tap in taps}
 
     async def _is_answered(self) -> bool:
-        """Tell whether each request to a database has its reply, or waits. Ask about older waits last."""
+        """Tell whether every request to a database is answered or blocked in the server.
+
+        Requests that were already known to be blocked are checked last.
+        """
         databases, behind = self._databases(), set[Tap]()
         due = []
         for request in self._requests.values():

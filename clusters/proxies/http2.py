@@ -44,10 +44,10 @@ class Frames:
         self._seen = self._passed = (0, False)
 
     def split(self, data: bytes, admit: Callable[[Frame], bool]) -> tuple[bytes, bytes]:
-        """Returns (what passes, what is held back); asks `admit` once for each frame, when it begins.
+        """Split bytes into (those that pass, those that are held back). Ask `admit` once at each frame's start.
 
-        Frames that began before `admit` changed its mind keep the answer that they were given. Up to one
-        header or small frame that is still incomplete is kept until the next call.
+        A frame keeps that answer, even if `admit` would later decide otherwise. Up to one header or small frame that
+        is still incomplete is kept until the next call.
         """
         parts: tuple[list[bytes], list[bytes]] = ([], [])
         data = self._pending + data
@@ -125,11 +125,11 @@ class Frames:
 
 
 def parse(header: bytes) -> Frame:
-    """Reads a frame's 9-byte header."""
+    """Parse a frame's 9-byte header."""
     stream = int.from_bytes(header[5:9], "big") & 0x7FFF_FFFF
     return Frame(header[3], header[4], stream, HEADER_BYTES + int.from_bytes(header[:3], "big"))
 
 
 def build(kind: int, payload: bytes = b"", *, flags: int = 0, stream: int = 0) -> bytes:
-    """Writes a frame."""
+    """Return the bytes of a frame."""
     return len(payload).to_bytes(3, "big") + bytes((kind, flags)) + stream.to_bytes(4, "big") + payload

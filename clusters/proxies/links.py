@@ -224,7 +224,7 @@ class Flow:
 
     @property
     def is_carrying(self) -> bool:
-        """Tell whether it will pass something on by itself, or is still being connected."""
+        """Tell whether the flow has queued bytes or is still connecting, and nothing holds it back."""
         return not (self.hold or self.kept_out) and (bool(self._queue) or self._sink is None)
 
     def fall_silent(self) -> None:
@@ -350,7 +350,7 @@ class Flow:
         self._pump()
 
     def _reset_instead(self) -> None:
-        """Reset the connection of a sender that had ended in order, but has now reset it."""
+        """Turn the sender's orderly close into a reset, since the sender has reset the connection afterwards."""
         if self._queue and self._queue[-1][1] is End.FIN:
             self._queue[-1] = (self._last_due_s, End.RESET, 0)
         else:

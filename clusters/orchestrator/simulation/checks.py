@@ -30,9 +30,9 @@ MOST_HELD = 40
 
 
 class Checks:
-    """The checks of one node. It calls them at its steps; `watching` collects the violations.
+    """All checks of one node. The node calls them at each step, and `watching` collects the violations.
 
-    log_checks.py: what it says of its log
+    log_checks.py: what the node says about its log
     duties.py:     what the node must do by itself
     handling.py:   what a message may change, and what it promises
     probes.py:     the node's reads, votes and elections
@@ -64,12 +64,12 @@ class Checks:
         self._claims = Claims(self._node, self._watching)
 
     def starts(self) -> None:
-        """The node has read its files back."""
+        """Reset the checks after the node has booted and read its files back."""
         self._begin_anew()
         self._watching.recovers(self._node.name, self._node.disk.unsynced)
 
     def resumed(self) -> None:
-        """The node continues after a pause."""
+        """Note that the node continues after a pause."""
         self._probes.resumed()
         self._duties.resumed()
 
@@ -77,7 +77,10 @@ class Checks:
         self._watching.died(self._node.name, self._now_ns, f"{type(error).__name__}: {error}")
 
     def closes(self, asked_ns: int | None) -> None:
-        """Check the state in which the node ends the run. asked_ns: when the oldest unanswered request arrived"""
+        """Check the node's state at the end of the run.
+
+        asked_ns: when the oldest unanswered request arrived
+        """
         node, replica = self._node, self._node.replica
         if replica is None:
             return
@@ -100,7 +103,7 @@ class Checks:
             self._watching.still_owes(node.name, self._now_ns, asked_ns)
 
     def lives_on(self) -> None:
-        """Let a copy of the state machine go on after the end of the run, to check what a run is too short for."""
+        """Keep running a copy of the state machine after the run, to check behaviour that takes longer than a run."""
         replica = self._node.replica
         assert replica is not None
         machine = replica.machine.restored(replica.machine.freeze()())
@@ -117,14 +120,14 @@ class Checks:
     # Messages, time and roles.
 
     def begins(self, src: str, message: Message) -> None:
-        """The node is about to handle a message."""
+        """Note a message before the node handles it."""
         self._probes.heard(src, message)
         self._handling.begins(src, message)
         self._duties.begins(src, message)
         self._claims.begins(src, message)
 
     def ends(self, src: str, message: Message) -> None:
-        """The node has handled the message."""
+        """Check the node after it has handled a message."""
         self._claims.ends(src, message)
         self._handling.ends(src, message)
         self._duties.ends(src, message)
@@ -141,13 +144,13 @@ class Checks:
             (self._probes.votes if message.vote_granted else self._probes.refuses)(message.term, to)
 
     def timer_fired(self) -> None:
-        """The timer has fired, and the replica is flushed."""
+        """Check the node after its timer has fired and the replica is flushed."""
         self._probes.timer_fired()
         self._duties.timer_fired()
         self._claims.timer_fired()
 
     def looks(self) -> None:
-        """Check now and then what the node has not done, and what it tells others."""
+        """Run the periodic checks: that the node has done its duties, and that it reports its true status."""
         self._duties.looks()
         replica = self._node.replica
         if replica is not None and not self._node.paused:
@@ -162,7 +165,7 @@ class Checks:
                 )
 
     def did(self) -> None:
-        """The node has handled an input and is flushed."""
+        """Check, after an input and its flush, that no read is still waiting although it could be answered."""
         replica = self._node.replica
         if replica is None:
             return
@@ -172,7 +175,7 @@ class Checks:
             self.object("unanswered", f"does not answer a read, {said}")
 
     def writes(self, event: str, fields: dict[str, Any]) -> None:
-        """The node writes a line of its event log."""
+        """Note a line that the node writes to its event log."""
         self._holds_back = True
         self._watching.note(self._node.name, self._now_ns, event, fields)
         if event == "role":
@@ -181,7 +184,7 @@ class Checks:
                 self._deposed_ns = self._now_ns
 
     def flushed(self) -> None:
-        """The event log has passed on its lines."""
+        """Note that the event log has flushed its lines."""
         self._holds_back = False
 
     def _check_told(self, deed: str) -> None:
@@ -194,17 +197,17 @@ class Checks:
         self._watching.durable(self._node.name, self._now_ns, records)
 
     def named(self) -> None:
-        """A new snapshot has got its name, beside the old log."""
+        """Check that the node could restart now that a new snapshot file exists beside the old log."""
         if problem := self._node.disk.restart_problem():
             message = f"would not survive a kill right after it saved a snapshot: {problem}"
             self.object("bad-restart", message)
 
     def saved(self, snapshot: Snapshot) -> None:
-        """A snapshot is durable."""
+        """Report a snapshot that has become durable to `watching`."""
         self._watching.saved(self._node.name, self._now_ns, snapshot.index, snapshot.data)
 
     def took_snapshot(self) -> None:
-        """The node has heard that its snapshot is durable."""
+        """Check that the node has shortened its log after it learned that its snapshot is durable."""
         self._duties.saved()
 
     # Clients.
@@ -215,11 +218,11 @@ class Checks:
         return self._watching.committed
 
     def answered(self) -> None:
-        """A request has got an answer, or will never get one."""
+        """Note that a request has been answered, or never will be."""
         self._watching.answered()
 
     def decides(self, outcome: Outcome | ReadOutcome, was_appended: bool) -> None:
-        """The replica has the outcome of a request. was_appended: whether it is in the log"""
+        """Check the outcome that the replica gives a request. `was_appended` says whether it is in the log."""
         self._check_told("answered a client")
         replica = self._node.replica
         assert replica is not None

@@ -113,8 +113,11 @@ class SimDisk:
             self._begin()
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
-        """Like the real one: write and sync the file, rename it, sync the directory. The state is encoded as soon
-        or as late as the real one's thread may do it. Large states take long, so some saves do."""
+        """Save a snapshot as the real disk does: write and sync the file, rename it, and sync the directory.
+
+        The state is encoded either at once or at the last moment, since the real thread may do either. Some saves are
+        slow, as those of large states are.
+        """
         self.saves = True
         drawn, at_ns = self._saves.bits(), self._loop.now_ns + self._sync_takes_ns()
         if drawn % SLOW_SAVE_EVERY == 0:
@@ -212,7 +215,7 @@ class SimDisk:
         self.directory_is_synced = True
 
     def crash(self, *, lose_unsynced: bool) -> int:
-        """End the process, with lose_unsynced the machine. Return how many bytes are lost."""
+        """Simulate a crash of the process, or with `lose_unsynced` of the machine. Return how many bytes are lost."""
         replaced = self._replaced
         self._forget()
         if not lose_unsynced:
@@ -264,7 +267,7 @@ class SimDisk:
         return self._draws.between(start, len(data) - 3)
 
     def mend(self, number: int) -> None:
-        """Restore the frame from a copy."""
+        """Undo `flip` for the frame with this number."""
         if number <= len(self.frames):
             self.frames[number - 1].data = None
         self._flipped = False

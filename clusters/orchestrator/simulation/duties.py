@@ -234,7 +234,7 @@ class Duties:
                 self._check_entries(core, to, follower, message)
 
     def _look_at_core(self) -> RaftNode | None:
-        """Return the node's Raft core, after a look at its role and its ballot; None if it is down."""
+        """Note changes of the node's role and ballot, and return its Raft core; None if the node is down."""
         replica = self._node.replica
         if replica is None:
             return None
@@ -283,7 +283,7 @@ class Duties:
             )
 
     def _check_needed(self, core: RaftNode, snapshot: Snapshot) -> None:
-        """Check that a node saves a snapshot with entries that it lacks."""
+        """Check that a node saves a received snapshot if that contains entries which the node lacks."""
         replica = self._node.replica
         assert replica is not None
         lacks = core.commit_index < snapshot.index and core.log.term_at(snapshot.index) != snapshot.term
@@ -306,7 +306,7 @@ class Duties:
             )
 
     def _check_behind(self, core: RaftNode, peer: str, follower: _Follower) -> None:
-        """Check that a leader sends a follower that answers what it lacks."""
+        """Check that a leader sends missing entries or a snapshot to a responsive follower that is behind."""
         hungry_ns = self._node.local_ns() - max(follower.fed_ns, follower.since_ns)
         if follower.acknowledged < core.commit_index and hungry_ns > BEHIND_NS:
             self._object(
@@ -358,7 +358,7 @@ class Duties:
         follower.sent = max(follower.sent, entries[-1].index)
 
     def _check_support(self, candidate: str, message: RequestVoteReply) -> None:
-        """Check that a node that hears no leader supports an election."""
+        """Check that a node grants a pre-vote to an up-to-date candidate if it has not heard from a leader."""
         asked = self._supports.get(candidate)
         if message.pre_vote and asked and asked.popleft() and not message.vote_granted:
             self._object(
@@ -385,7 +385,7 @@ class Duties:
             self._object("wrong-ticks", message)
 
     def _object(self, kind: str, message: str) -> None:
-        """Report a violation, each kind once until the node restarts: most of them last."""
+        """Report a violation. Most violations persist, so each kind is reported only once for each boot."""
         if kind not in self._said:
             self._said.add(kind)
             self._watching.object(kind, message, self._node.loop.now_ns, self._node.name)

@@ -19,10 +19,11 @@ from crosswind.system.orchestrator.raft.roles import State
 
 @dataclass(slots=True)
 class _Tenure:
-    """What a leader's followers have told it in one term. boot, term: when it leads
+    """What a leader's followers have told it in one term.
 
+    boot, term:   the boot and the term in which the node leads
     acknowledged: {follower: the last entry that it has acknowledged}
-    matches:      {follower: the last entry that the leader takes it to have}
+    matches:      {follower: the last entry that the leader believes it has}
     confirmed:    {follower: the newest read round that it has confirmed}
     rounds:       [(the time when the first message of a read round left, the round)]
     """
@@ -156,7 +157,7 @@ class Handling:
         return core.state is State.LEADER or lately
 
     def _check_match(self, of: _Tenure, follower: str, match: int) -> None:
-        """Check what a leader takes its follower to have."""
+        """Check the leader's match index for a follower: the last entry that it believes the follower has."""
         before, acknowledged = of.matches.get(follower, 0), of.acknowledged.get(follower, 0)
         of.matches[follower] = match
         if match < before:
@@ -190,7 +191,7 @@ def _has_voted(core: RaftNode, candidate: str, message: Message) -> bool:
 
 
 def _is_hypothetical(message: Message) -> bool:
-    """Return whether no node need have entered the message's term: it asks for a pre-vote or grants one."""
+    """Return whether a message asks for or grants a pre-vote. Its term may be one that no node has entered."""
     if isinstance(message, RequestVoteReply):
         return message.pre_vote and message.vote_granted
     return isinstance(message, RequestVote) and message.pre_vote

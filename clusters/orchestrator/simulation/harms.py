@@ -21,7 +21,10 @@ POLL_S = 0.025
 
 @dataclass(slots=True)
 class Trigger:
-    """fired: {"node", "at_ns", "was_pid", "lost_bytes"} of each crash."""
+    """A fault that crashes a node when it sends a certain kind of message.
+
+    fired: {"node", "at_ns", "was_pid", "lost_bytes"} of each crash
+    """
 
     kind: str
     most: int
@@ -98,14 +101,14 @@ class Harms:
     # Messages held by type.
 
     async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
-        """Hold back messages of these types (node.KINDS), and no others. Facts as of `cut`."""
+        """Hold back messages of these types (node.KINDS), and no others. Return facts like those of `cut`."""
         self._changed()
         self.network.hold(links, kinds)
         self._harmed()
         return self.network.bytes(links)
 
     async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
-        """Deliver the held messages. Facts as of `mend`."""
+        """Deliver the held messages. Return facts like those of `mend`."""
         facts = self.network.bytes(links)
         self.network.release(links, kinds)
         self._changed()
@@ -121,8 +124,10 @@ class Harms:
         return {"fired": []}
 
     async def disarm(self, number: int) -> Facts:
-        """Return when it has killed a node, or after 2 s, and the killed nodes have had time to start. Facts:
-        {"fired": [{"node", "at_ns", "was_pid", "pid" (now), "lost_bytes"}]}."""
+        """Remove a trigger once it has killed a node, or after 2 s. Then wait for the killed nodes to start.
+
+        Facts: {"fired": [{"node", "at_ns", "was_pid", "pid" (now), "lost_bytes"}]}.
+        """
         trigger = self._triggers[number]
         await self._within(SEEN_WITHIN_S, lambda: bool(trigger.fired))
         del self._triggers[number]
@@ -136,7 +141,7 @@ class Harms:
             self._pull(node, kind)
 
     def saves(self, node: SimNode) -> None:
-        """Crash the node if a trigger waits for the snapshot that has just got its name."""
+        """Crash a node that has just renamed its new snapshot file, if a trigger waits for that."""
         self._pull(node, "save")
 
     def _pull(self, node: SimNode, kind: str) -> None:
@@ -199,7 +204,7 @@ class Harms:
         return {node: {"frame": frame}}
 
     async def restore_disk(self, node: str, frame: int) -> Facts:
-        """Restore the record, from a copy."""
+        """Restore the record that `flip_bit` has damaged."""
         self._nodes[node].disk.mend(frame)
         self._flipped.discard(node)
         return {node: {"frame": frame}}

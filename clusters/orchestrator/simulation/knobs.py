@@ -144,7 +144,10 @@ def _is_like(value: Any, default: Any) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Tuning:
-    """The extra settings of a simulated run. inside: checked at every step, not only by its clients."""
+    """The extra settings of a simulated run.
+
+    inside: whether the nodes are checked at every step, and not only through what their clients see
+    """
 
     knobs: Knobs
     workers: bool = True

@@ -78,7 +78,7 @@ class Claims:
             (self._check_acknowledgement if message.success else self._check_refusal)(to, message)
 
     def _look_at_core(self) -> RaftNode | None:
-        """Return the node's Raft core, after a look at its ballot and its disk; None if it is down."""
+        """Note the node's ballot, check its durable index, and return its Raft core; None if it is down."""
         replica = self._node.replica
         if replica is None:
             return None
@@ -151,7 +151,11 @@ class Claims:
 
 
 def _hint(log: Log, previous: int) -> Hint:
-    """Return the term of this entry, 0 if there is none, and the log's first entry of that term, or its end."""
+    """Return the conflict hint that a refusal should carry: (term, index).
+
+    The term is that of entry `previous`, or 0 if the log lacks it. The index is the log's first entry of that term,
+    or the one after its end.
+    """
     term = log.term_at(previous) or 0
     same = (index for index in range(log.base_index + 1, log.last_index + 1) if log.term_at(index) == term)
     return term, next(same, log.last_index + 1)

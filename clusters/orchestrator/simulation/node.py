@@ -194,7 +194,7 @@ class SimNode:
         return Requests(world.cluster_id, self.name, self.boot, self._peers, replica, self.registry)
 
     def crash(self, *, lose_unsynced: bool) -> int:
-        """Kill the process, with lose_unsynced the whole machine. Return how many bytes are lost."""
+        """Kill the process, or with `lose_unsynced` the whole machine. Return how many bytes are lost."""
         self.world.trace(self.number, 9, self.boot)
         self.replica = self._handler = None
         self.paused = False
@@ -449,7 +449,7 @@ class SimNode:
             self._log.append({**head, "time_ns": now_ns, "event": event, **fields})
 
     def flush(self) -> None:
-        """Events are recorded at once. Note only that the replica has asked for it."""
+        """Note that the replica has asked to flush its event log. The events themselves are recorded at once."""
         if self.checks is not None:
             self.checks.flushed()
 
@@ -471,7 +471,7 @@ class SimNode:
 
 
 def _nothing(now_ns: int) -> None:
-    """The first input of a node: it only needs a flush."""
+    """Do nothing. This is a node's first input, which only causes a flush."""
 
 
 def ledger_term(node: SimNode, index: int) -> int | None:

@@ -126,7 +126,7 @@ class Probes:
         self._resumed_ns = self._node.loop.now_ns
 
     def changed_role(self, role: str) -> None:
-        """Note a new role. Read from a new leader."""
+        """Note a new role. If the node has become the leader, check its log and schedule a read from it."""
         self._complained = False
         core = self._node.replica.node if self._node.replica is not None else None
         if role != "leader" or core is None:
@@ -216,4 +216,4 @@ class Probes:
 
 
 def _nothing(machine: StateMachine, applied_index: int) -> None:
-    """A query without a result. Only the read's index matters."""
+    """Do nothing. This is the query of a read whose index is all that matters."""

@@ -53,7 +53,7 @@ class Syncs:
             os.fsync, os.fdatasync, os.rename, os.write = before
 
     def missing(self, path: Path) -> str:
-        """Return what a power failure could take of the file; "" if nothing."""
+        """Describe what a power failure could lose of this file; return "" if it is fully durable."""
         if path.name in self._hasty:
             return self._hasty.pop(path.name)
         if unsynced_bytes := self._unsynced_bytes(path):

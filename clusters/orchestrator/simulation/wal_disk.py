@@ -148,7 +148,7 @@ class WalDisk(SimDisk):
         self._check_synced(self._path)
 
     def _check_synced(self, path: Path) -> None:
-        """Check that the file, which the node takes for durable now, would survive a power failure."""
+        """Check that a file which the node now considers durable would survive a power failure."""
         if missing := self._syncs.missing(path):
             self._object(missing)
 
@@ -174,7 +174,10 @@ class WalDisk(SimDisk):
             self._object(f"wrote a new log with {has}, instead of {due}")
 
     def _check_writer(self, writer: Wal) -> None:
-        """Let the writer's own loop write one more record. During the run its steps are taken one by one."""
+        """Check the WAL's real writer loop by letting it write one more record.
+
+        During the run the simulator calls the loop's steps one by one, so the loop itself is not tested there.
+        """
         writer.write([HardState(0, None)], 1)
         writer._closing = True
         with self._syncs.noted():

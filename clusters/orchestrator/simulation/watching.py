@@ -55,7 +55,7 @@ class Watching(Protocol):
 
 
 class Watched(Protocol):
-    """A node as its checks see it (node.SimNode). nodes: all of its cluster"""
+    """A node as its checks see it (node.SimNode). `nodes` are all nodes of its cluster."""
 
     name: str
     nodes: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""Parsers that watch a connection and name its exchanges. Bytes change only when a fault gives a passing error."""
+"""Parsers that watch a connection and name its exchanges. Bytes change only when a fault injects a transient error."""
 
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, PassingError, Piece, Side

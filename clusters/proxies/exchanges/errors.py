@@ -1,4 +1,4 @@
-"""The usual way to give a caller a passing error: replace the messages of one exchange."""
+"""Injects a transient error in the usual way: by replacing the messages of one exchange."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from crosswind.clusters.proxies.exchanges.exchange import Piece
 
 @dataclass(frozen=True, slots=True)
 class Replace:
-    """A passing error that replaces the reply, and as `Exchange.refusal` also the request.
+    """A transient error that replaces the reply. When used as `Exchange.refusal`, it also replaces the request.
 
     reply:   what the caller gets. None: the server's own reply to `request`
     request: what the server gets instead of a refused request, such as a ROLLBACK. It must cause one reply.

@@ -199,7 +199,7 @@ class Http2(Parser):
 
 
 def _outcome(exchange: Exchange, headers: dict[bytes, bytes], is_last: bool) -> str | None:
-    """Return the outcome that a block of headers tells, if it tells one."""
+    """Return the outcome in a block of headers, such as an HTTP or gRPC status; None if it has none."""
     status, code = headers.get(b":status", b""), headers.get(b"grpc-status")
     if exchange.protocol == "grpc" and code is not None:
         return next((name for at, name in enumerate(_STATUSES) if code == b"%d" % at), "UNKNOWN")

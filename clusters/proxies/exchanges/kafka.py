@@ -177,7 +177,7 @@ def _conclude(exchange: Exchange, asked: _Asked, reply: _Summary) -> None:
 
 
 class _Message:
-    """The rest of one request or reply."""
+    """A reader of one request or reply, whose size has already been read."""
 
     def __init__(self, stream: Stream, size: int) -> None:
         self._stream, self._left = stream, size
@@ -186,7 +186,7 @@ class _Message:
         self._topic = b""
 
     def read(self, size: int) -> Parsing[bytes]:
-        """Read bytes, and return their start."""
+        """Read `size` bytes, and return the first few of them."""
         self._left -= size
         if self._left < 0:
             raise Unreadable
@@ -334,7 +334,7 @@ def _error(
     request: _Summary,
     stand_in: bytes | None = None,
 ) -> Replace:
-    """Return the passing error whose reply has this code for each partition of the request."""
+    """Return the transient error whose reply has this code for each partition of the request."""
     tags = b"\0" * schema.is_flexible
 
     def length(number: int, size: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Words for a Redis script, which a caller mostly names only by its hash."""
+"""Describes Redis scripts in a few words, since callers mostly send only a script's hash."""
 
 from __future__ import annotations
 
@@ -52,5 +52,8 @@ def learn(source: bytes) -> str:
 
 
 def note(sha: bytes) -> str:
-    """Return what a script does, if its text has passed. That depends on the server's cache, so it is no name."""
+    """Return the summary of a script, or "" if its text has not passed the proxy.
+
+    Whether the text is sent depends on the server's cache, so the summary is not part of an exchange's name.
+    """
     return f"script: {words}" if (words := _SUMMARIES.get(sha)) else ""

@@ -159,7 +159,7 @@ class MongoDB(Parser):
                 exchange.request = request.steady_text()[:TEXT_BYTES]
 
     def _refusal(self, request: _Message, transaction: _Transaction | None) -> Replace | None:
-        """Return the error of a server that does not act. A transaction is really aborted."""
+        """Return the error with which the server would refuse this request. An open transaction is really aborted."""
         commits, writes = request.command == "commitTransaction", request.command in _WRITES
         if transaction:
             if transaction.has_ended or not (commits or writes):
@@ -329,7 +329,7 @@ class _Reader:
         return (yield from self._stream.read(size, keep))
 
     def name(self) -> Parsing[bytes]:
-        """Read a text that ends with a zero, and return it with that."""
+        """Read a zero-terminated string, and return it with its terminator."""
         kept = b""
         while not kept.endswith(b"\0"):
             text, end, _ = (yield from self._stream.peek(256)).partition(b"\0")

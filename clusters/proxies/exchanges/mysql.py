@@ -367,7 +367,7 @@ class MySQL(Parser):
             self._status = int.from_bytes(packet[3:5], "little")
 
     def _note_ok(self, packet: bytes) -> int:
-        """Take the server's status, and return the number of changed rows."""
+        """Record the server's status from an OK packet, and return the number of changed rows."""
         reader = BytesIO(packet[1:])
         rows, _ = _integer(reader), _integer(reader)
         self._status = int.from_bytes(reader.read(2), "little")
@@ -403,7 +403,10 @@ def _note_engine(statement: sql.Statement) -> None:
 
 
 def _without_second_bytes(text: bytes, charset: bytes) -> bytes:
-    """Return the text with one byte for each character of two. A real backslash escapes only one byte."""
+    """Replace each two-byte character by one byte, so that its second byte is not mistaken for a backslash.
+
+    A real backslash escapes only one byte.
+    """
     if charset not in _FIRST_BYTES:
         return text
     character = rb"(?s)(\\.)|[%b][\x40-\x7e\x80-\xfe]" % _FIRST_BYTES[charset]

@@ -72,5 +72,5 @@ class Parser(ABC):
 
 
 def starts_with(first: bytes, expected: bytes) -> bool | None:
-    """Tell whether a connection starts with the expected bytes, or return None if it still may."""
+    """Tell whether a connection starts with the expected bytes. Return None if more bytes are needed."""
     return first.startswith(expected) or (None if expected.startswith(first) else False)

@@ -20,7 +20,7 @@ MOST_STORED = 1024
 
 
 class Unreadable(Exception):
-    """The rest of the connection is not in the parser's protocol. problem: as of Exchange"""
+    """Raised if the rest of the connection is not in the parser's protocol. `problem` is as in Exchange."""
 
     def __init__(self, protocol: str = "unknown", problem: str = "") -> None:
         self.protocol, self.problem = protocol, problem
@@ -50,7 +50,7 @@ class Stream:
         return pieces
 
     def cut(self, detail: object = None) -> None:
-        """Make a piece of what was read since the last one. detail: as of Piece"""
+        """Make a Piece, with this `detail`, of the bytes that were read since the last piece."""
         if data := self._data[self._start : self._position]:
             self._add(data, self.exchange, detail)
             self._start = self._position
@@ -148,7 +148,7 @@ class InFlight(deque[tuple[Exchange, T]], Generic[T]):
 
 
 class ById(dict[int, tuple[Exchange, T]], Generic[T]):
-    """As InFlight, for a protocol whose replies come in any order."""
+    """The requests that wait for a reply, by their ids, for a protocol whose replies come in any order."""
 
     def add(self, key: int, exchange: Exchange, facts: T) -> None:
         """Enter a request, within the limits on memory."""

@@ -1,4 +1,4 @@
-"""Traffic in any other protocol: a turn is what the caller sends, and what the server sends next.
+"""Splits traffic of an unknown protocol into turns: what the caller sends, and what the server sends next.
 
 A pause of 20 ms in one direction also starts a new turn.
 """

@@ -1,4 +1,4 @@
-"""Chooses the parser for a connection, falls back to turns when it fails, and gives passing errors.
+"""Chooses the parser for a connection, falls back to turns when it fails, and injects transient errors.
 
 To add a parser to Crosswind, name it in `PARSERS`. A file of sample traffic in tests/clusters/proxies/protocols/
 joins it to the property tests and to scripts/fuzz_parsers.py.
