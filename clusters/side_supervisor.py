@@ -89,7 +89,7 @@ class SideSupervisor(Supervisor):
 
     @contextlib.contextmanager
     def _within(self, name: str) -> Iterator[None]:
-        """Make the block's sockets in a container's network."""
+        """Enter a container's network namespace for a `with` block, so that new sockets are created there."""
         namespaces.join(f"/proc/{self._holders[name]['pid']}/ns/net")
         try:
             yield
@@ -132,7 +132,10 @@ class SideSupervisor(Supervisor):
         self._routes.carry(caller, source, node, server, source_host=host, new_socket=new_socket)
 
     async def dial(self, number: int, node: str, port: int, direct: bool) -> None:
-        """Take a connection of the test. It gets a pair of TCP sockets here, since a Unix socket has no reset."""
+        """Connect a tunnelled connection of the test to a node's port.
+
+        It runs through a pair of TCP sockets here, since a Unix socket cannot be reset.
+        """
         near, end = socket.create_connection(self._loopback.getsockname()), self._tunnel.open(number)
         host = next((it for it in self._holders[node]["addresses"] if ":" not in it), "127.0.0.1")
         prepare(near)
@@ -157,7 +160,7 @@ class SideSupervisor(Supervisor):
         self._starting.setdefault(name, [])
 
     async def started(self, name: str, pid: int) -> None:
-        """Take the pid of a container's first process, or 0 if it has ended."""
+        """Record the pid of a container's first process (0 if it has ended), and release the held connections."""
         self._pids[name] = pid
         for carry in self._starting.pop(name, ()):
             carry()
@@ -168,7 +171,10 @@ class SideSupervisor(Supervisor):
         return {}
 
     def _kill_now(self, name: str) -> None:
-        """Kill at once, which the engine cannot. Children would outlive the first process for a moment."""
+        """Kill all processes of a container at once.
+
+        The engine cannot do that: with it, children outlive the first process for a moment.
+        """
         for pid in [pid for pid, node in self._groups().items() if node == name]:
             self._tell({"killed": name})
             process_tree.send([pid, *process_tree.descendants(pid)], signal.SIGKILL)
@@ -184,14 +190,17 @@ class SideSupervisor(Supervisor):
             return False
 
     async def running(self) -> Facts:
-        """Leave out a program that is ending. It loses its command line before its sockets close."""
+        """Return {"names": the running nodes}, without those whose program is ending.
+
+        An ending program is recognised by its empty command line, which it loses before its sockets close.
+        """
         return {"names": [name for pid, name in self._groups().items() if process_tree.command_line(pid)]}
 
     async def still_harmed(self) -> Facts:
         return {"said": self.network.still_harmed()}
 
     async def listening(self, name: str) -> Facts:
-        """Result: {"ports": those on which a container listens for others}."""
+        """Return {"ports": the ports on which a container listens for other containers}."""
         with self._within(name):
             bound = [it.local for it in sockets.tcp(sockets.LISTENING)]
         return {
@@ -199,7 +208,7 @@ class SideSupervisor(Supervisor):
         }
 
     async def is_idle(self, name: str) -> Facts:
-        """Result: {"idle": whether a node neither computes nor waits for the reply to an SQL statement}."""
+        """Return {"idle": whether a node neither computes nor waits for the reply to an SQL statement}."""
         with contextlib.closing(Threads(self._pids[name])) as threads:
             for _ in range(_IDLE_LOOKS):
                 asked = [tap.asked for tap in self._taps.open if tap.link[0] == name and tap.asked]
@@ -212,11 +221,14 @@ class SideSupervisor(Supervisor):
     # Races.
 
     async def calls(self) -> Facts:
-        """Result: {"called": the nodes that have got a connection over a link, "callers": the ends that made one}."""
+        """Return {"called": the nodes that were dialled over a link, "callers": the ends that dialled}."""
         return {"called": list(self._called), "callers": list(self._callers)}
 
     async def hold_steps(self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int) -> None:
-        """Ask about locks from each server's own loopback. The test's addresses and its pid mean nothing here."""
+        """Hold each request, as the base class does, but ask about locks over each server's own loopback.
+
+        The test's addresses and its pid mean nothing in the side container.
+        """
         for name in self._nodes.keys() - self._lock_waits.keys():
             likely = self._called.get(name) or min((await self.listening(name))["ports"], default=0)
             port, user, password = self._nodes[name]["login"] or (likely, "", "")

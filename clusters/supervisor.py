@@ -57,7 +57,7 @@ class Supervisor(Tapping, ProcessVerbs):
         seed: int,
         stores: Sequence[str] = (),
     ) -> dict[str, Any]:
-        """Leases addresses for these nodes and stores, and opens the links of `dials`.
+        """Lease addresses for these nodes and stores, and open the links of `dials`.
 
         Result: {"block", "grpc" and "http": {node: "ip:port"}, "links": [[source, destination, "ip:port"]]}.
         """
@@ -88,14 +88,13 @@ class Supervisor(Tapping, ProcessVerbs):
         anonymous: Sequence[list[str]] = (),
         binds_all: Sequence[str] = (),
     ) -> dict[str, Any]:
-        """Leases addresses for nodes that are known to everybody by one address each (doors.py), with links
-        between every two of them.
+        """Lease one public address for each node (proxies/listeners.py), and open links between all pairs of nodes.
 
         ports:    {name: number} for all nodes, or {node: {name: number}}
         harmless: sockets that nodes may use around the links (harmless.py)
         clients:  whether clients have links, and connections have taps
         scripted: name the exchanges, and let no new fault wait for traffic, which a script causes only afterwards
-        external, anonymous, binds_all: as of Doors
+        external, anonymous, binds_all: as in Doors
         Result: {"real" and "public": {node: {port's name: "ip:port"}}}.
         """
         by_node = any(isinstance(of, dict) for of in ports.values())
@@ -176,7 +175,7 @@ class Supervisor(Tapping, ProcessVerbs):
         return {"quiet": is_quiet, "steps": steps, "lifted": taps.gate is None, "armed": bool(taps.armed)}
 
     async def free_steps(self) -> dict[str, Any]:
-        """Result: {"since": the index of the log's next entry}."""
+        """Stop holding requests, and restore the links' delays. Return {"since": the log's next index}."""
         self.network.skip_delays(skips=False)
         self._taps.lift_gate()
         self._threads.close()
@@ -201,11 +200,11 @@ class Supervisor(Tapping, ProcessVerbs):
         return self.processes.members()
 
     async def bypasses(self) -> dict[str, Any]:
-        """Result: {"said": [a sentence for each way around the links that was seen]}."""
+        """Return {"said": [a sentence for each way in which traffic was seen to bypass the links]}."""
         return {"said": self.network.bypasses()}
 
     async def strangers(self, closely: bool) -> dict[str, Any]:
-        """Result: {"calls": [[node, the address of a server that is no node]]}. Nodes on hosts reach none."""
+        """Return {"calls": [[node, the address of a server outside the cluster]]}. Nodes on hosts reach none."""
         doors = self._network
         return {"calls": doors.strangers.seen(closely=closely) if isinstance(doors, Doors) else []}
 
@@ -221,7 +220,7 @@ class Supervisor(Tapping, ProcessVerbs):
         return await self.network.undelay_requests(_pairs(links))
 
     async def round_trips(self, links: list[list[str]]) -> dict[str, Any]:
-        """Result: {"ms": [a round trip for each link, or None]}."""
+        """Return {"ms": [the round-trip time of each link, or None]}."""
         return {"ms": await self.network.round_trips_ms(_pairs(links))}
 
     async def cut(self, links: list[list[str]], kind: CutKind) -> dict[str, Any]:

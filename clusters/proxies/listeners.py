@@ -1,9 +1,9 @@
-"""Links between nodes that are known to everybody by one address.
+"""Links between nodes that each have a single address, which all their peers dial.
 
-Systems such as etcd, Redis or NATS tell each other one address a node, so a proxy cannot tell by the address
-that was dialled which link it is. Here each node has one proxy a port, and the process that dialled tells
-the link (owners.py). Connections of a node to itself run over no link, nor do those of clients unless there are taps.
-A node sees its peers call from their public addresses, since some systems dial back to these.
+Systems such as etcd, Redis or NATS advertise one address for each node, so the dialled address does not tell a proxy
+which link a connection belongs to. Here each node has one proxy for each port, and the process that dialled
+identifies the link (owners.py). Connections of a node to itself run over no link, nor do those of clients unless
+there are taps. A node sees its peers call from their public addresses, since some systems dial back to these.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class Routes(Network):
         self._unlinked = Route()
 
     def carry(self, caller: socket.socket, source: str, node: str, server: Address, **how: Any) -> None:
-        """Connect a caller to a node's server, over their link if they have one. how: as Connection takes it"""
+        """Connect a caller to a node's server, over their link if they have one. `how` is passed to Connection."""
         if is_linked := (source, node) in self._links:
             there, back = self._links[source, node], self._links[node, source]
         else:
@@ -213,7 +213,10 @@ class Doors(Routes):
             yield node or (CLIENT if inode_of(source, called) else None)
 
     def _most_harmed(self, node: str) -> str:
-        """Return the peer with the worst links to a node: an unknown caller may be that peer, and must not get past."""
+        """Return the peer whose links to a node have the worst faults.
+
+        An unidentified caller is treated as that peer, so that it cannot bypass a fault.
+        """
 
         def harm(peer: str) -> tuple[bool, bool, float]:
             there, back = self._links[peer, node], self._links[node, peer]
@@ -232,9 +235,9 @@ class Doors(Routes):
 
 
 def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
-    """Take the first free block of addresses on which make(block) can open its doors.
+    """Lease the first free block of addresses on which make(block) can open its listeners.
 
-    Returns (lock, doors): the block is leased until this descriptor is closed everywhere.
+    Return (the lock's descriptor, the result of `make`). The lease lasts until that descriptor is closed everywhere.
     Raises ClusterError if no block is free.
     """
     reason = "other runs use them all"
@@ -251,7 +254,7 @@ def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
 
 
 def _in_front(address: Address) -> socket.socket:
-    """Listen on an external server's port, or on any if that server has bound it on all addresses."""
+    """Listen on an external server's port number, or on a free port if the server has bound it on all addresses."""
     try:
         return listen(address)
     except OSError:

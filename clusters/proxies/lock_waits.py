@@ -22,7 +22,7 @@ _DEADLOCKS = {"postgres": b"\0C40P01\0", "mysql": b"\xff\xbd\x04#40001"}
 
 
 class CannotAsk(Exception):
-    """The server does not tell."""
+    """Raised if the server cannot be asked whether a request is waiting."""
 
 
 def may_block(exchange: Exchange) -> bool:
@@ -81,14 +81,20 @@ class LockWaits:
         self._streams, self._watcher = None, Watcher()
 
     async def _in_redis(self) -> bool:
-        """Return True after two round trips. Redis serves blocked clients before it reads the second."""
+        """Make two round trips, and return True: a request that has no reply by then is blocked.
+
+        Redis serves the clients that it can unblock before it reads the second PING.
+        """
         await self._connect()
         for _ in range(2):
             await self._ask(b"*1\r\n$4\r\nPING\r\n")
         return True
 
     async def _in_postgres(self, opening: Sequence[Exchange], peers: Sequence[Sequence[Exchange]]) -> bool:
-        """Count only blockers behind the proxies, since autovacuum takes locks too, and gives way by itself."""
+        """Return whether another proxied connection blocks this one.
+
+        Other blockers do not count, since autovacuum takes locks too, and releases them by itself.
+        """
         if not (pid := _backend(opening)):
             raise CannotAsk
         if await self._connect():
@@ -106,7 +112,10 @@ class LockWaits:
         return bool({*map(_backend, peers)} & {*map(int, re.findall(rb"\d+", found[1]))})
 
     async def _in_mysql(self, opening: Sequence[Exchange]) -> bool:
-        """Read InnoDB's status, since information_schema.innodb_trx is a cache that frequent reads keep stale."""
+        """Return whether this connection waits for a lock, according to InnoDB's status and the process list.
+
+        information_schema.innodb_trx is of no use: it is a cache that frequent reads keep stale.
+        """
         thread = int.from_bytes(_named(opening, "greeting").reply[5:].partition(b"\0")[2][:4], "little")
         if await self._connect():
             user = _named(opening, "login").request[36:].partition(b"\0")[0]
@@ -127,7 +136,7 @@ class LockWaits:
             raise CannotAsk
 
     async def _connect(self) -> bool:
-        """Return whether the connection is new."""
+        """Connect to the server unless already connected; return whether the connection is new."""
         if is_new := self._streams is None:
             end = self._new_socket()
             try:

@@ -24,7 +24,11 @@ ROUND_TRIPS = 3
 
 
 class Network:
-    """delays_s: {ordered pair of sites: delay one way}, 0 if missing. seed: decides the jitter."""
+    """The links between all sites of a cluster.
+
+    delays_s: {ordered pair of sites: delay one way}, 0 if missing
+    seed:     decides the jitter
+    """
 
     # How long a new fault waits for traffic that shows it.
     seen_within_s = CUT_SEEN_WITHIN_S
@@ -197,7 +201,7 @@ class Network:
         return facts
 
     def skip_delays(self, *, skips: bool) -> None:
-        """Take the links' own delay away, or give it back."""
+        """Turn the base delay of all links off, or on again."""
         for link in self._links.values():
             link.skips_delay = skips
 

@@ -12,10 +12,11 @@ from typing import Any
 
 
 class Polls:
-    """Follows the log of exchanges (taps.py).
+    """Follows the log of exchanges (taps.py), and recognises repeated polls.
 
     A poll is an exchange that is known to have changed nothing. It is a repeat if its caller has made two equal
-    ones before, and has only polled since. The second is none: a loop may follow a first try that has other code.
+    ones before, and has only polled since. The second poll is not a repeat, since the first try may come from other
+    code than the loop that follows it.
     """
 
     def __init__(self) -> None:

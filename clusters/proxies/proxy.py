@@ -53,10 +53,14 @@ class Connection:
         counted: bool = True,
         new_socket: Callable[[], socket.socket] = socket.socket,
     ) -> None:
-        """stall_limit_s: a connection that nothing has passed for longer is reset.
-        source_host: the address from which the destination sees it come. counted: as of Flow.
-        on_refused: called if the destination refuses that address.
-        new_socket: makes the socket that dials, for a destination in another network namespace."""
+        """Start to carry a client's connection to its destination.
+
+        stall_limit_s: the connection is reset if it stalls for longer
+        source_host:   the source address that the destination sees
+        on_refused:    called if the destination refuses that address
+        counted:       as in Flow
+        new_socket:    makes the socket that dials, for a destination in another network namespace
+        """
         self._new_socket = new_socket
         self.counted = counted
         self._source_host = source_host
@@ -144,7 +148,7 @@ class Connection:
     # Opening.
 
     def _silenced(self) -> bool:
-        """A handshake needs packets in both directions."""
+        """Return whether packets are cut in either direction. A handshake needs both."""
         return "packets" in (self._there.cut, self._back.cut)
 
     def _dial(self) -> None:
@@ -220,12 +224,12 @@ class Connection:
             self._recover(released)
 
     def _stalled_s(self) -> float | None:
-        """Return the time since when bytes have been held back, or None."""
+        """Return the time at which bytes were first held back, or None if none are."""
         flows = (self._forward, self._backward)
         return min((flow.stalled_s for flow in flows if flow and flow.stalled_s is not None), default=None)
 
     def _give_up_in_time(self) -> None:
-        """Resets a connection that packets do not pass once it has stalled for too long."""
+        """Reset the connection once a cut of packets has stalled it for too long."""
         now_s, stalled_s = self._loop.time(), self._stalled_s()
         due_s = (now_s if stalled_s is None else stalled_s) + self._stall_limit_s
         if due_s <= now_s:

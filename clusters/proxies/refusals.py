@@ -10,7 +10,10 @@ _MYSQL_HOST_NOT_PRIVILEGED = b"\xff" + (1130).to_bytes(2, "little")
 
 
 class Opening:
-    """A connection from `host`, up to the server's first answer. sent: what a second attempt must send again"""
+    """The start of a connection from `host`, up to the server's first answer.
+
+    sent: the caller's bytes so far, which a second attempt must send again
+    """
 
     def __init__(self, host: str) -> None:
         self._host = host.encode()

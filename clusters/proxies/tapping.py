@@ -15,7 +15,7 @@ from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
 
 
 class Tapping:
-    """A base of the supervisor. A link is [caller, server]."""
+    """The supervisor's base class with the verbs for taps and traps. A link is [caller, server]."""
 
     def _open_taps(self, kill: Callable[[str], None], seed: int, *, naming: bool) -> Taps:
         self._taps, self._draws = Taps(kill, naming=naming), Random(f"{seed}/replies")
@@ -53,7 +53,7 @@ class Tapping:
         return {f"{a}->{b}": {what: losing[a, b, fate].lost} for a, b in links if (a, b, fate) in losing}
 
     async def use_parsers(self, packed: dict[str, str]) -> None:
-        """Take users' parsers. packed: {server: the parser for its connections}"""
+        """Install the user's parsers, given as {server: the packed parser for its connections}."""
         from crosswind.clusters.proxies.exchanges.packing import unpack
 
         self._taps.parsers = {node: unpack(text) for node, text in packed.items()}
@@ -72,7 +72,7 @@ class Tapping:
         self._taps.makers |= {(a, b): partial(DecryptingTap, self._decryptor) for a, b in links}
 
     async def undecrypted(self) -> Facts:
-        """Result: {"problem": [a link that cannot be decrypted, why] or None, "doubts": [sentences]}."""
+        """Return {"problem": [a link that cannot be decrypted, why] or None, "doubts": [sentences]}."""
         return {"problem": await self._decryptor.problem(), "doubts": [*self._decryptor.doubted.values()]}
 
     async def set_trap(
@@ -87,7 +87,10 @@ class Tapping:
         after: int | None = None,
         late_s: float = LATE_S,
     ) -> Facts:
-        """Result: {"number": the trap's, "since": the index of the log's next entry}. after: another trap's number"""
+        """Arm a Trap. Return {"number": the trap's number, "since": the index of the log's next entry}.
+
+        after: the number of another trap, which must strike first
+        """
         number = len(self._traps)
         trap = Trap(kind, {(a, b) for a, b in links}, at, exact, nth, before=before, late_s=late_s)
         trap.polls = Polls() if distinct else None
@@ -97,7 +100,7 @@ class Tapping:
         return {"number": number, "since": self._taps.logged}
 
     async def await_trap(self, number: int) -> Facts:
-        """Wait for the trap's hit. Result: {} if it was removed before."""
+        """Wait until a trap strikes, and return its hit; {} if the trap is removed before that."""
         return await asyncio.shield(self._traps[number].hit)
 
     async def await_caller(self, number: int) -> Facts:

@@ -117,7 +117,7 @@ class Trap:
         return self.after is None or self.after.struck is not None
 
     def follow(self, entry: Facts) -> None:
-        """Take the log's next entry."""
+        """Read the log's next entry, and remember it if it only repeats a poll."""
         if self.polls and self.is_due and self.polls.is_repeat(entry):
             self._repeats.add((entry["number"], entry["side"]))
 
@@ -208,12 +208,12 @@ class Taps:
             tap.go_on()
 
     def page(self, since: int) -> list[Facts]:
-        """Return the first entries from this index on."""
+        """Return one page of the log's entries, from this index on."""
         first = max(0, since - (self.logged - len(self._log)))
         return list(islice(self._log, first, first + PAGE))
 
     def see(self, link: Pair, piece: Piece, *, then_idle: bool = False) -> Trap | None:
-        """Log a piece, and return the trap that it sets off, if any. then_idle: as of Seen"""
+        """Log a piece, and return the trap that it triggers, if any. `then_idle` is as in Seen."""
         if piece.names:
             self.note(link, piece, piece.side)
             self._log[-1]["then_idle"] = then_idle
@@ -367,7 +367,7 @@ class Tap:
         self._wire.resume(side, head + rest, fate)
 
     def go_on(self) -> None:
-        """Pass on what the gate holds no longer."""
+        """Forward the pieces that the gate has released."""
         for side, waiting in self._waiting.items():
             if waiting and self._wire and side not in self._held and not self._is_hit:
                 self._wire.resume(side, *self._drain(side))
@@ -443,7 +443,7 @@ class Tap:
         return b"".join(map(self._forward, rest)), "reset"
 
     def _forward(self, piece: Piece) -> bytes:
-        """Return the bytes for the piece's receiver. A passing error may replace them, and answer the sender."""
+        """Return the bytes for the piece's receiver. A transient error may replace them, and answer the sender."""
         assert self._watcher
         onward, back = self._watcher.forward(piece)
         if back and self._wire:

@@ -36,7 +36,7 @@ class Tunnel:
 
 
 class _End(asyncio.Protocol):
-    """A socket that does what happens to its twin at the other side, including half-closes and resets."""
+    """One socket of a tunnelled connection. It mirrors the other side's socket, including half-closes and resets."""
 
     def __init__(self, send: Callable[[Event, str], None], forget: Callable[[], object]) -> None:
         self._send, self._forget = send, forget

@@ -73,7 +73,7 @@ class Agent(ProcessVerbs):
         }
 
     async def beat(self, lease_s: float) -> Facts:
-        """Renew the lease, and tell what is new. An exit follows all that the node has written before it."""
+        """Renew the lease, and return new output and exits. An exit is reported only after all earlier output."""
         signal.setitimer(signal.ITIMER_REAL, lease_s)
         now_ns, files, has_more = time.monotonic_ns(), {}, False
         for name, at in self._followed.items():
@@ -100,7 +100,7 @@ class Agent(ProcessVerbs):
     # What the machine has.
 
     async def lacks(self, ability: str) -> str:
-        """Try "links", "disks", "clocks" or "hosts". Result: why it does not work, or ""."""
+        """Test an ability: "links", "disks", "clocks" or "hosts". Return why it does not work, or ""."""
         try:
             if ability == "links":
                 await self._open_shaper()
@@ -114,7 +114,10 @@ class Agent(ProcessVerbs):
         return self._no_host if ability == "hosts" else ""
 
     async def find(self, names: list[str]) -> dict[str, str]:
-        """Look for programs, files and Python packages. A program may be in another folder than at the harness."""
+        """Return {name: where it was found} for those programs, files and Python packages that this machine has.
+
+        A program may be in another folder here than on the harness' machine.
+        """
 
         def look(name: str) -> str | None:
             if "/" in name and Path(name).exists():
@@ -127,7 +130,7 @@ class Agent(ProcessVerbs):
     # Addresses.
 
     async def listen(self, address: str, ports: list[int]) -> list[int]:
-        """Answer `call` at these ports, which are the node's. Result: their numbers, also that of port 0."""
+        """Listen on the node's ports, to answer `call` from other machines. Return the ports, with 0 resolved."""
 
         async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
@@ -162,7 +165,7 @@ class Agent(ProcessVerbs):
             namespaces.bind(self._work / "hosts.names", "/etc/hosts")
 
     async def accepts(self, address: str, ports: list[int]) -> bool:
-        """Result: whether these ports of this machine accept connections."""
+        """Return whether these ports of this machine accept connections."""
         try:
             for port in ports:
                 (await asyncio.open_connection(address, port))[1].close()
@@ -265,14 +268,14 @@ class Agent(ProcessVerbs):
         return self._disk.command(argv)
 
     def _environment(self, given: dict[str, str]) -> dict[str, str]:
-        """Return that of the login on this machine, and what the system's class adds."""
+        """Return a node's environment: that of the login on this machine, plus what the system's class adds."""
         ours = ("PYTHONPATH", "SSH_", "SUDO_")
         env = {name: value for name, value in inherited_environment().items() if not name.startswith(ours)}
         return env | given | {"PATH": ":".join(filter(None, (given.get("PATH"), self._path)))}
 
 
 async def call(token: str, caller: str, address: str, ports: list[int]) -> str:
-    """Greet an agent that listens, at the first of its ports that lets us. Return why none does, or ""."""
+    """Test that a listening agent can be reached on one of these ports. Return "" if so, or else the reason."""
 
     async def greet(port: int) -> bool:
         reader, writer = await asyncio.open_connection(address, port)
@@ -292,7 +295,7 @@ async def call(token: str, caller: str, address: str, ports: list[int]) -> str:
 
 
 def mark(path: Path, size: int) -> list[int]:
-    """Return what shows that a file still begins with the same bytes: their number, and a checksum of both ends."""
+    """Return a fingerprint of a file's first `size` bytes: their number, and a checksum of both ends."""
     with path.open("rb") as file:
         ends = [os.pread(file.fileno(), min(size, 4096), at) for at in (0, max(0, size - 4096))]
     return [size, zlib.crc32(b"".join(ends))]
@@ -330,7 +333,7 @@ def _own_mounts() -> None:
 
 
 def _fails(step: Callable[[], object]) -> bool:
-    """Try a step in a child process, since namespaces cannot be left."""
+    """Return whether a step fails. It runs in a child process, since namespaces cannot be left."""
     if child := os.fork():
         return os.waitpid(child, 0)[1] != 0
     code = 1
@@ -341,7 +344,7 @@ def _fails(step: Callable[[], object]) -> bool:
 
 
 def _prepare_host(work: Path) -> str:
-    """Get mounts of our own, if the node can have a host. Otherwise return why it cannot."""
+    """Enter a new mount namespace and return "", if the node can have its own namespaces. Else return why not."""
 
     def try_host() -> bool:
         _own_mounts()

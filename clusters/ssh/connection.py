@@ -1,4 +1,4 @@
-"""The harness' end of the pipe to one machine: it renews the lease, and brings logs, exits and stalls home."""
+"""The harness' end of the pipe to one machine. It renews the lease, and fetches logs, exits and stalls."""
 
 from __future__ import annotations
 
@@ -129,7 +129,7 @@ class Connection:
         return answer
 
     async def catch_up(self) -> None:
-        """Fetch all that the machine has to tell."""
+        """Fetch all logs and exits that the machine has not reported yet."""
         async with self._one_beat:
             while await self._beat():
                 pass
@@ -140,7 +140,7 @@ class Connection:
             await self.ask("put", path=str(path), data=base64.b64encode(data[at : at + CHUNK_BYTES]).decode())
 
     async def fetch(self, path: Path, copy: Path, at: int = 0) -> None:
-        """Copy a file of the machine, of which the copy has so many bytes already."""
+        """Copy a file from the machine, starting at offset `at`, since the copy already has the bytes before it."""
         copy.parent.mkdir(parents=True, exist_ok=True)
         with copy.open("ab") as file:
             file.truncate(at)
@@ -185,7 +185,10 @@ class Connection:
             self._lose(str(error))
 
     async def _beat(self) -> bool:
-        """Return whether the machine has more to tell. Its news are kept even if the caller is cancelled."""
+        """Send one heartbeat, and return whether the machine has more to report.
+
+        What it reports is kept even if the caller is cancelled.
+        """
         asked = asyncio.ensure_future(self._take_news())
         asked.add_done_callback(lambda done: done.cancelled() or done.exception())
         return await asyncio.shield(asked)
@@ -232,7 +235,7 @@ class Connection:
         return said[-1].strip()[:300] if said else "the connection has ended"
 
     def _lose(self, why: str) -> None:
-        """Give the machine up. If it can still hear, the end of the pipe makes it clean up at once."""
+        """Mark the machine as lost, and end the pipe. If the machine notices that, it cleans up at once."""
         if self._pipe is None or self.lost:
             return
         self.lost = why

@@ -28,9 +28,10 @@ T = TypeVar("T")
 
 
 class Fleet:
-    """{node: the connection to its machine}. Methods raise ClusterError.
+    """The connections to all machines of a cluster. Methods raise ClusterError.
 
-    After `meet`: {node: the address that it binds} in `listen`, and {node: the one that others dial} in `dialled`
+    listen:  {node: the address that it binds}, after `meet`
+    dialled: {node: the address that others dial}, after `meet`
     """
 
     def __init__(self, machines: Mapping[str, Machine]) -> None:

@@ -26,7 +26,10 @@ FREE_WITHIN_S = 3.0
 
 
 def hold(name: str, within_s: float, otherwise: str) -> socket.socket:
-    """Take an abstract socket's name. It has no file, ends with this process, and counts for all users."""
+    """Take a machine-wide lock by binding an abstract socket. Raises ClusterError(otherwise) after `within_s`.
+
+    Such a lock needs no file, ends with this process, and applies to all users.
+    """
     lock, deadline_s = socket.socket(socket.AF_UNIX), time.monotonic() + within_s
     while True:
         with contextlib.suppress(OSError):

@@ -24,7 +24,7 @@ class _Entry(ctypes.Structure):
 
 
 def addresses() -> list[str]:
-    """Return those of all interfaces, but for loopback addresses. Raises OSError."""
+    """Return the addresses of all interfaces, except loopback addresses. Raises OSError."""
     first, found = ctypes.c_void_p(), set()
     if _LIBC.getifaddrs(ctypes.byref(first)):
         raise OSError(ctypes.get_errno(), "cannot list the machine's addresses")

@@ -18,7 +18,7 @@ PING_MARGIN_S = 2.0
 
 
 class MachineLinks(Links):
-    """Passes the requests for one shaper on to those of a fleet that has met."""
+    """Presents the shapers of all machines as one, by passing each request on. `Fleet.meet` must have run."""
 
     def __init__(self, fleet: Fleet) -> None:
         super().__init__()
@@ -27,7 +27,10 @@ class MachineLinks(Links):
         self._longest_s = 0.0  # of all delays so far
 
     async def open(self, seed: int) -> None:
-        """Spare each SSH connection that exists by now: one machine may be the jump host of another."""
+        """Configure the shapers, and exempt the existing SSH connections from faults.
+
+        That includes those between machines, since one machine may be the jump host of another.
+        """
         await every(
             [self.follow(), *(self._at(node, "configure", seed=seed, delay_ms=0) for node in self._own)]
         )

@@ -9,7 +9,11 @@ from crosswind.clusters.errors import ClusterError
 
 
 class Machine(NamedTuple):
-    """name: as `ssh` knows it. address: where clients and other machines dial it; "": where SSH arrives"""
+    """A machine that the user has named.
+
+    name:    the name by which `ssh` knows it
+    address: where clients and other machines dial it; "": the address at which SSH arrives
+    """
 
     name: str
     address: str = ""

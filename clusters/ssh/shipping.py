@@ -89,7 +89,7 @@ class Shipping:
         return self._directory / "shipped" / os.path.normpath(path).lstrip("/")
 
     async def _send(self, files: Mapping[Path, Path]) -> None:
-        """files: {a path there: the file here}"""
+        """Send the new and changed files, given as {path on the machine: local file}."""
         async with self._sending:
             stamps = {at: ((it := file.lstat()).st_mtime_ns, it.st_size) for at, file in files.items()}
             if new := {at: file for at, file in files.items() if self._sent.get(at) != stamps[at]}:
@@ -122,7 +122,7 @@ def _paths_in(text: str) -> Iterator[str]:
 
 
 def _without_ours(env: Mapping[str, str]) -> dict[str, str]:
-    """Take the harness' own search paths out of those that a class has extended."""
+    """Remove the harness' own entries from PATH and PYTHONPATH, and keep those that the system's class has added."""
     kept = dict(env)
     for name in kept.keys() & {"PATH", "PYTHONPATH"}:
         rest = kept[name].replace(os.environ.get(name, ""), "", 1).split(os.pathsep)

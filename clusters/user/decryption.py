@@ -101,7 +101,10 @@ class Decryption:
         await self._ask("decrypt", links=[*self.links])
 
     async def check(self) -> list[str]:
-        """Raise NotDecrypted, which explains and hides any other failure. Else return what only may be a refusal."""
+        """Raise NotDecrypted if a link cannot be decrypted. That error explains any other, and replaces it.
+
+        Otherwise return a sentence for each sign that a peer may have refused the proxy.
+        """
         said: Facts = {}
         with contextlib.suppress(ClusterError):  # the cluster reports the end of its supervisor
             said = await self._ask("undecrypted") if self.links else {}

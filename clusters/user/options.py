@@ -34,7 +34,7 @@ class Options:
 
     @classmethod
     def of(cls, system: Any) -> Options:
-        """Check those of a class, an object or a description. Raises ClusterError."""
+        """Read and check the options of a system's class, object or description. Raises ClusterError."""
         said = Description.of(system)
         failover_s = _seconds("failover_s", said.failover_s, most=600)
         parts = said.parts.values()

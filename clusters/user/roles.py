@@ -90,7 +90,10 @@ class Roles(Described, Supervised):
         await self._ask("running")
 
     async def hear_exits(self) -> None:
-        """Wait for the news of commands that are ending. They lose their command line before their sockets close."""
+        """Wait until the supervisor has reported the exits of the commands that are ending.
+
+        An ending command is recognised by its empty command line, which it loses before its sockets close.
+        """
         # A trap resets its caller at once, while the node that it has killed may still look alive. The supervisor
         # has reported that hit by the time it answers a later request.
         await self._ask("running")
@@ -127,7 +130,7 @@ class Roles(Described, Supervised):
         return list(self._places.values())
 
     async def statuses(self) -> dict[str, Facts]:
-        """Add the sizes of the logs, by which a report finds the lines of a moment."""
+        """Return the nodes' statuses with the sizes of their logs, by which a report finds the lines of a moment."""
         said = await super().statuses()
         return {
             name: of | {"logs": self._outputs[name].sizes() | self.logs.sizes(name)}
@@ -175,7 +178,10 @@ class Roles(Described, Supervised):
             super()._note_exit(facts)
 
     def _last_line(self, node: str) -> str:
-        """Leave out earlier starts, since a crash of theirs would be taken for the reason of this exit."""
+        """Return the crash message or last log line of a node's current start.
+
+        Earlier starts are left out, since a crash there would be mistaken for the reason of this exit.
+        """
         logs, earlier = host.output(self._data_dir / node), self._earlier.get(node, {})
         return host.last_line([text[earlier.get(log, 0) :] for log, text in zip(LOGS, logs, strict=True)])
 
@@ -207,7 +213,7 @@ class Roles(Described, Supervised):
         return facts
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        """Starts what is not running; returns once it is ready."""
+        """Start those of the nodes that are not running, and wait until they are ready."""
         ended = len(self.exits)
         facts: Facts = {}
         for names in self._by_role([name for name in nodes if name not in self.external]).values():
@@ -244,7 +250,10 @@ class Roles(Described, Supervised):
         return facts
 
     async def _until_ready(self, name: str, ended: int) -> None:
-        """ended: how many processes had ended unasked when the node was started."""
+        """Wait until a node is ready. Raises ClusterError if it ends, or is not ready in time.
+
+        ended: the number of unexpected exits before the node was started; those do not count
+        """
         if await self._refuses(name):
             return
 

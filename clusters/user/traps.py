@@ -30,7 +30,7 @@ class Traps:
         after: int | None = None,
         late_s: float = LATE_S,
     ) -> tuple[int, int]:
-        """Return the trap's number, and the index of the log's next entry."""
+        """Arm a trap, and return its number and the index of the log's next entry."""
         which = {"at": at, "exact": exact, "nth": nth, "distinct": distinct, "before": before, "after": after}
         said = await self._ask("set_trap", kind=kind, links=list(links), late_s=late_s, **which)
         return said["number"], said["since"]

@@ -105,7 +105,10 @@ class Versions(Roles):
         return {"code": code[node], "reported": reported}
 
     async def _reported(self, name: str) -> str | None:
-        """Return what `version_of` says; None if the node does not answer. It must ask, so it is not told."""
+        """Return the version that `version_of` reports for a node; None if the node does not answer.
+
+        The expected version is hidden from `version_of`, so that it has to ask the node.
+        """
         ask = self._of_node[name].version_of
         assert ask is not None
         try:

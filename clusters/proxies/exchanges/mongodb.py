@@ -180,7 +180,7 @@ class MongoDB(Parser):
         )
 
     def _unavailable(self, request: _Message) -> dict[str, object]:
-        """Return the error of a server that has stepped down. If that would not stop the command, it shuts down."""
+        """Return a "not primary" error, or a shutdown error if a former primary would still run the command."""
         if self._is_replica_set and request.command in _WRITES:
             return _NOT_PRIMARY
         needs_primary = request.within("$readPreference", "mode") in (None, "primary")

@@ -86,5 +86,5 @@ def _unix_paths(pid: int) -> Iterator[str]:
 
 
 def _real(path: str) -> PurePosixPath:
-    """Follow the link that nearly all images have."""
+    """Replace /var/run by /run in a path, since nearly all images have that symbolic link."""
     return PurePosixPath(path.removeprefix("/var") if f"{path}/".startswith("/var/run/") else path)

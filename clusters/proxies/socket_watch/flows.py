@@ -1,6 +1,6 @@
-"""Hears of each new flow in a network namespace from the kernel's connection tracking. Needs NET_ADMIN there.
+"""Gets each new flow in a network namespace from the kernel's connection tracking. Needs NET_ADMIN there.
 
-Unlike a sample of the sockets, this also meets the shortest connection and a single datagram.
+Unlike sampling the sockets, this also catches the shortest connection and a single datagram.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Watches the nodes' sockets for connections to servers that are no node. No fault reaches those.
+"""Watches the nodes' sockets for connections to servers outside the cluster. No fault reaches those.
 
 A connection that lasts is always seen. A short one is seen if a sample meets it, or by the trace that it leaves
 at a server of this machine that the node's command or environment names.
@@ -30,7 +30,11 @@ _OF_INSTALLERS = re.compile(r"(?i)\w*(proxy|index_url|registry|mirror)=")
 
 
 class Strangers:
-    """The servers that nodes were seen to call. members: returns {pid: node}. known: the addresses of all nodes"""
+    """The servers outside the cluster that nodes were seen to call.
+
+    members: returns {pid: node}
+    known:   the addresses of all nodes
+    """
 
     def __init__(
         self, members: Callable[[], Mapping[int, str]], harmless: Harmless, known: Collection[Address]
@@ -44,7 +48,10 @@ class Strangers:
         self._watching: asyncio.Task[None] | None = None
 
     def seen(self, *, closely: bool) -> list[Pair]:
-        """Return (node, address) of each call so far. The first call starts the watch. closely: from now on"""
+        """Return (node, address) of each outside call so far. The watch starts when this is first called.
+
+        closely: whether to sample more often from now on
+        """
         self._pace = CLOSELY if closely else LOOSELY
         self.close()
         self._watching = asyncio.create_task(self._watch())

@@ -19,7 +19,7 @@ _VALID = datetime.timedelta(days=180)
 
 
 class Authority:
-    """certificate: what callers must trust, as PEM"""
+    """The certificate authority of one cluster. `certificate` is the PEM certificate that callers must trust."""
 
     def __init__(self) -> None:
         self._ca = trustme.CA(path_length=0, organization_name="Crosswind, for one test")

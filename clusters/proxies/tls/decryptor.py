@@ -34,20 +34,23 @@ class Decryptor:
         self.unused: dict[object, float | None] = {}
 
     def to_server(self, server: str, hello: Hello) -> End:
-        """Return an end that asks the server for what the caller has asked."""
+        """Return the TLS end that faces the server. It offers the server name and protocols of the caller's hello."""
         context = client_context(hello.protocols, verifies=server in self._remote)
         with contextlib.suppress(ValueError, TypeError):  # the caller's name is no host name
             return End(context, self._remote.get(server) or hello.server_name or None)
         return End(context, self._remote.get(server))
 
     def to_caller(self, server: str, hello: Hello, real: End) -> End:
-        """Return an end that answers the caller as the real server has answered the proxy."""
+        """Return the TLS end that faces the caller. It answers as the real server has answered the proxy."""
         names = [self._dialled[server], hello.server_name, *names_in(real.tls.getpeercert(True) or b"")]
         protocol = real.tls.selected_alpn_protocol()
         return End(self.authority.context(tuple(dict.fromkeys(names)), protocol, real.was_asked))
 
     async def problem(self) -> tuple[Pair, str] | None:
-        """Return a link that cannot be decrypted, and why. A caller may be closing a connection just now."""
+        """Return a link that cannot be decrypted and the reason, or None.
+
+        This first waits briefly for unused connections, since a caller may be about to close one.
+        """
         deadline_s = time.monotonic() + CLOSING_S
         while self.unused and time.monotonic() < deadline_s:
             await asyncio.sleep(0.01)

@@ -12,12 +12,12 @@ _SERVER_NAME, _ALPN = b"\x00\x00", b"\x00\x10"
 
 
 class NoHello(Exception):
-    """The bytes are no ClientHello."""
+    """Raised if the bytes are not a ClientHello."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """server_name: the name in SNI, or "". protocols: the offer in ALPN"""
+    """What a ClientHello asks for: `server_name` is the name in SNI, or "", and `protocols` is the ALPN offer."""
 
     server_name: str
     protocols: tuple[str, ...]

@@ -19,7 +19,7 @@ CHANNEL_BINDING = (
 
 
 def closed(link: Pair) -> str:
-    """Return the line for a caller that has closed without a word, as some do when they refuse a certificate."""
+    """Return the message for a caller that closed without an alert, as some do when they refuse a certificate."""
     return f"{link[0]} closed a connection as soon as it had seen the proxy's certificate; {_trust(link)}"
 
 

@@ -66,7 +66,7 @@ class _Project:
 
 
 class ComposeCluster(HasNetwork, Described, HasDisks):
-    """The containers of a user's Compose file. Verbs and facts are as nemesis/nemesis.py has them.
+    """The containers of a user's Compose file. nemesis/nemesis.py defines the verbs and facts.
 
     Clients run on this machine and are never cut off.
     disks: whether the nodes' volumes are on disks that can lose power (disks/), for the faults that need it
@@ -208,7 +208,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         host.save_records(self._data_dir, into, self.exits)
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
-        """Copy them out of the container, which need not run."""
+        """Copy a node's output and log files out of its container, which need not run, and return the copies."""
         up, said = self._running("logs"), self._log_settings[name]
         mirror = self._data_dir / f"{name}.mirror"
         files = await copy_logs(up.engine, up.names[name], said.files, mirror)
@@ -261,7 +261,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         return facts
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        """Start what does not run; return once it is ready."""
+        """Start those of the nodes that are not running, and wait until they are ready."""
         up = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
         facts = await up.containers.start(nodes)

@@ -105,7 +105,7 @@ class HostsCluster(HasNetwork, SystemCluster):
         return await self._shaper.poll(name, partial(super()._look, name))
 
     async def _ready(self, node: Node) -> bool:
-        """While a fault is between the clients and the node, try its ports from its own host."""
+        """Return whether a node is ready. If a fault separates it from the clients, dial it from its own host."""
         ask = partial(super()._ready, node)
         if isinstance(self._of_node[node.name].ready, str):
             return await ask()

@@ -1,4 +1,4 @@
-"""Any system as local processes: what its class says (system/interface.py), behind links that can be cut."""
+"""Runs a user's system (system/interface.py) as local processes, behind links that can be cut."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class SystemCluster(Members, Versions, HasPoints):
 
     @staticmethod
     def check(system: Any) -> None:
-        """Raises ClusterError if this machine cannot run one."""
+        """Raise ClusterError if this machine cannot run such a cluster."""
         if not sys.platform.startswith("linux"):
             raise ClusterError(
                 "testing your own system needs Linux, or a container or virtual machine with it"
@@ -91,8 +91,11 @@ class SystemCluster(Members, Versions, HasPoints):
         return not (self.exits or self.restarts or self._failure.done())
 
     async def start(self) -> None:
-        """Returns when every node is ready, one of them leads (if the system has leaders), and `prepare` has
-        succeeded. Raises ClusterError, which shows the last lines of a node's log."""
+        """Start the cluster, and wait until it is usable.
+
+        That is when every node is ready, one of them leads (if the system has leaders), and `prepare` has succeeded.
+        Raises ClusterError, which shows the last lines of a node's log.
+        """
         is_open, self._is_early = self._is_early, False
         try:
             if not is_open:
@@ -107,7 +110,7 @@ class SystemCluster(Members, Versions, HasPoints):
             raise
 
     async def stop(self) -> None:
-        """Ends every process and every link. Idempotent."""
+        """End every process and every link. Idempotent."""
         supervision, self._supervision = self._supervision, None
         for task in self._restarting.values():
             task.cancel()
@@ -118,8 +121,10 @@ class SystemCluster(Members, Versions, HasPoints):
             await self._disks.unmount()
 
     async def save_logs(self, into: Path) -> None:
-        """Copies the nodes' output to into/<node>/stdout.log and stderr.log, and writes into/lag.jsonl and
-        into/exits.jsonl."""
+        """Copy the nodes' output to into/<node>/stdout.log and stderr.log.
+
+        Also write into/lag.jsonl and into/exits.jsonl.
+        """
         for name in self.nodes:
             (into / name).mkdir(parents=True, exist_ok=True)
             for log in ("stdout.log", "stderr.log"):

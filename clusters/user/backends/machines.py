@@ -54,10 +54,12 @@ def not_installed(machine: str, requires: Mapping[str, str], found: Collection[s
 
 
 class SshCluster(HasNetwork, SystemCluster):
-    """The nodes take the first of `machines`. needs: the capabilities that the run's faults need
+    """A cluster with one node on each of the first `machines`, reached over SSH.
 
     Here and on each machine, a link with the same path leads to the cluster's directory. So `start` can write files
     and name them, and the logs that arrive lie where those of local nodes do.
+
+    needs: the capabilities that the run's faults need
     """
 
     name = "ssh"
@@ -92,7 +94,7 @@ class SshCluster(HasNetwork, SystemCluster):
 
     @classmethod
     def check_disks(cls) -> None:
-        """Do nothing: the machines are asked."""
+        """Do nothing: the disks are on the remote machines, which are checked when they are connected."""
 
     def machines(self) -> Facts:
         """Return {node: what the report says of its machine}. "lost": why the harness gave it up, or ""."""
@@ -287,7 +289,7 @@ class SshCluster(HasNetwork, SystemCluster):
         return await (self._links.poll(name, look) if self._links else look())
 
     async def _ready(self, node: Node) -> bool:
-        """While a fault is between the clients and the node, try its ports from its own machine."""
+        """Return whether a node is ready. If a fault separates it from the clients, dial it from its own machine."""
         ask = partial(super()._ready, node)
         if self._links is None or isinstance(self._of_node[node.name].ready, str):
             return await ask()

@@ -36,8 +36,10 @@ Place = tuple[str, ...]
 
 
 class RunningCluster(Described):
-    """Nodes that run somewhere. Verbs and facts are as nemesis/nemesis.py has them, but links have only "proof": that
-    the command has shown the fault.
+    """The nodes of a system that is already running.
+
+    nemesis/nemesis.py defines the verbs and facts. But the only fact of a link is "proof", which says that the proof
+    command has confirmed the fault.
 
     Every fault ends when it is healed, when the cluster is stopped, or with this process, even by kill -9.
     """
@@ -139,7 +141,7 @@ class RunningCluster(Described):
         return {name: of | {"state": "running"} for name, of in facts.items()}
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
-        """lose_unsynced means nothing here. The number of starts takes the place of the pid."""
+        """Kill nodes by the user's command, and ignore `lose_unsynced`. The count of starts stands in for the pid."""
         facts = await self._do("kill", [(name,) for name in nodes])
         return {name: of | {"pid": self.starts[name], "gone": True} for name, of in facts.items()}
 
@@ -154,7 +156,10 @@ class RunningCluster(Described):
         return {name: of | {"pid": self.starts[name]} for name, of in facts.items()}
 
     async def _do(self, fault: str, places: Sequence[Place], *figures: float) -> Facts:
-        """If the caller is cancelled, the commands go on, and whatever ends the fault waits for them."""
+        """Inject a fault in these places, and return its facts.
+
+        If the caller is cancelled, the commands go on, and whatever ends the fault waits for them.
+        """
         return await asyncio.shield(self._do_all(fault, places, *figures))
 
     async def _do_all(self, fault: str, places: Sequence[Place], *figures: float) -> Facts:
@@ -242,7 +247,7 @@ class _OwnData:
         return await getattr(self._client, name)(*arguments)
 
     async def _first(self, name: str, value: int) -> None:
-        """Add a value to something that must be empty."""
+        """Check that a set or counter is empty, and then add its first value. Raises ClusterError if it is not."""
         look = UNKEYED[name]
         found = await getattr(self._client, look)()
         if found and found not in ("0", b"0"):

@@ -349,7 +349,7 @@ class StackCluster(SystemCluster):
         return False if await self._runs(name) else None
 
     async def hear_exits(self) -> None:
-        """Wait for the engine's news of the containers whose programs have ended."""
+        """Wait until the engine has reported the exits of the containers whose programs have ended."""
 
         async def are_heard() -> bool:
             running = (await self._ask("running"))["names"]

@@ -87,7 +87,11 @@ class UserClient:
         options: Options,
         routes: ClientRoutes,
     ) -> None:
-        """first: the node to begin with. turn(node): the node to go on with after that one raised Fail."""
+        """Create the client, without connecting yet.
+
+        first:      the node to begin with
+        turn(node): returns the node to try next, after this one has raised Fail
+        """
         self.uncertain = (*UNCERTAIN, *options.uncertain)
         self._make: Callable[..., Any] = make
         self._nodes, self._calls = nodes, calls
@@ -111,12 +115,12 @@ class UserClient:
 
     @property
     def node(self) -> str:
-        """The node that the client says it talks to, or the one that it was told to."""
+        """The node that the client reports it talks to, or else the node that it was given."""
         said = getattr(self._client, "node", None)
         return said.name if isinstance(said, Node) else self._asked
 
     async def open(self, deadline_s: float) -> None:
-        """Does nothing: each operation connects if there is no connection."""
+        """Do nothing: each operation connects if there is no connection."""
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         operation = vars(self)[name] = self.operation(name)
@@ -163,7 +167,10 @@ class UserClient:
             raise error if isinstance(error, Fail) else Fail(describe(error)) from None
 
     async def _connected(self) -> Any:
-        """Construct the client, which has timeout_s of its own. Raises Fail, since nothing was asked yet."""
+        """Construct and return the user's client, within a separate timeout_s.
+
+        A failure raises Fail, since no operation has been sent yet.
+        """
         timeout_s, began_s = self._options.timeout_s, time.monotonic()
         node, nodes = self._nodes[self._at], self._routes.nodes()
         made: Future[Any] = Future()
