@@ -13,8 +13,10 @@ RECENT_NS = 2 * NS_PER_S
 
 @dataclass(slots=True)
 class Counts:
-    """packets and bytes count all arrivals. dropped includes overflowed: packets for which there was no
-    room."""
+    """The packet counters of one link.
+
+    `packets` and `bytes` count all arrivals. `dropped` includes `overflowed`: the packets for which there was no room.
+    """
 
     packets: int = 0
     bytes: int = 0
@@ -51,7 +53,10 @@ class Dwell:
             self._recent.append((left_ns, left_ns - arrived_ns))
 
     def mean_ms(self, now_ns: int) -> float | None:
-        """Return the time for up to RECENT_PACKETS that left within RECENT_NS, or None if there are none."""
+        """Return the mean time for which recent packets were held, or None if there are none.
+
+        This covers up to RECENT_PACKETS packets that left within the last RECENT_NS.
+        """
         held_ns = [held_ns for left_ns, held_ns in self._recent if now_ns - left_ns <= RECENT_NS]
         return round(sum(held_ns) / len(held_ns) / NS_PER_MS, 3) if held_ns else None
 

@@ -39,7 +39,10 @@ class Requests(Protocol):
 
 
 class Delayer:
-    """links: {source and destination address (8 bytes): link}."""
+    """The gateway's main loop, which reads packets and holds them until they are due.
+
+    links: {source and destination address (8 bytes): link}
+    """
 
     def __init__(
         self, crossings: Sequence[Crossing], links: Mapping[bytes, Link], requests: Requests

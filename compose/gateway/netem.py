@@ -12,8 +12,13 @@ LIMIT_PACKETS = 100_000
 
 
 def choose(backend: str, one_way_ns: Mapping[str, int]) -> str:
-    """ "netem", and then it is in force, or "tun", by what is wanted ("auto" too) and what the kernel has.
-    one_way_ns: by device. Raises SetupError where netem is wanted and there is none."""
+    """Choose the backend for the base latency, and return its name: "netem", which is then set up, or "tun".
+
+    Raises SetupError if "netem" is wanted and the kernel lacks it.
+
+    backend:    the wanted one: "netem", "tun" or "auto"
+    one_way_ns: {device: its delay}
+    """
     if backend == "tun":
         return "tun"
     try:

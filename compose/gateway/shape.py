@@ -44,9 +44,9 @@ class Fate(NamedTuple):
 
 
 class Shape:
-    """What is in force on the pair `name`, such as "cp-aws-1->cp-gcp-1".
+    """The disturbances that are active on the pair `name`, such as "cp-aws-1->cp-gcp-1".
 
-    base_ns and jitter_ns, one way, always are.
+    The one-way delay `base_ns` and its jitter `jitter_ns` always apply.
     """
 
     def __init__(self, name: str, seed: str, base_ns: int, jitter_ns: int = 0) -> None:

@@ -1,8 +1,8 @@
-"""Makes every name mean the site's home address, in all containers.
+"""Makes each site's name resolve to its home address, in all containers.
 
-The engine's DNS would answer with a node's leg in the asker's own cloud. The engine also writes all of a
-container's own legs into /etc/hosts, and takes the names of all who are in a network out of there when the
-container is disconnected from it.
+The engine's DNS would answer with a node's interface in the caller's own cloud. The engine also writes all of a
+container's own interfaces into /etc/hosts, and removes the names of a network's members from that file when the
+container is disconnected from the network.
 """
 
 from __future__ import annotations

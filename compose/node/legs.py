@@ -13,7 +13,10 @@ CLOUDS = {"aws": 10, "gcp": 20, "azure": 30}
 
 @dataclass(frozen=True, slots=True)
 class Leg:
-    """device: such as eth1, which changes whenever a network is disconnected and connected again."""
+    """One network interface of a container.
+
+    device: its name, such as eth1, which changes whenever a network is disconnected and connected again
+    """
 
     cloud: str
     device: str

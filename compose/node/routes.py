@@ -1,9 +1,9 @@
 """Sets a control-plane node's routes: traffic to other clouds goes through the gateway or is dropped.
 
-The node has a leg in each cloud. Were it to use the foreign ones, it would reach its peers past the gateway,
-without the latency between clouds; so a foreign leg speaks with the gateway alone.
+The node has a leg (a network interface) in each cloud. Through its legs in other clouds it could reach its peers
+directly, without the latency between clouds. So those legs may exchange packets only with the gateway.
 
-`python -m compose.node.routes`, as root, does it again, after `docker network disconnect` and `connect`.
+Run `python -m compose.node.routes` as root to set the routes again after `docker network disconnect` and `connect`.
 """
 
 from __future__ import annotations
