@@ -59,9 +59,10 @@ async def decide_deletes(
 
 
 async def _try(workload: Deleting, client: Client, until_s: float) -> None:
-    """Write two spares and delete them, one after the other. Raises _NoDelete, and the errors of the client."""
+    """Write three spares and delete them, one after the other. Raises _NoDelete, and the errors of the client."""
     delete = getattr(client, workload.delete_method)
-    first, second = [await _insist(client, partial(workload.write_spare, client), until_s) for _ in range(2)]
+    write = partial(workload.write_spare, client)
+    unread, first, second = [await _insist(client, write, until_s) for _ in range(3)]
 
     async def expect(spare: object, is_there: bool, otherwise: str, by_s: float) -> None:
         while await _insist(client, partial(workload.has_spare, client, spare), by_s) != is_there:
@@ -71,8 +72,13 @@ async def _try(workload: Deleting, client: Client, until_s: float) -> None:
 
     for spare in (first, second):
         await expect(spare, True, f"reads did not find {spare} before it was called", until_s)
-    await _insist(client, partial(delete, first), now_s() + SHOWS_WITHIN_S)
-    await expect(first, False, f"reads still found {first} afterwards", now_s() + SHOWS_WITHIN_S)
+    for spare in (first, unread):
+        await _insist(client, partial(delete, spare), now_s() + SHOWS_WITHIN_S)
+    try:
+        await expect(first, False, f"reads still found {first} afterwards", now_s() + SHOWS_WITHIN_S)
+    except _NoDelete as error:
+        # If only the spare that was read before stays, the method deletes, and the system has a stale cache.
+        await expect(unread, False, str(error), now_s())
     await expect(second, True, f"called for {first}, it also deleted {second}", now_s() + SHOWS_WITHIN_S)
     # The load also deletes what is not there. That may be refused, but it must not end the run.
     for spare in (second, first):

@@ -26,14 +26,16 @@ def _without_waiting(monkeypatch):
 class Store:
     """A load on a dict, which also remembers what was deleted. erase(values, key): the client's delete"""
 
-    def __init__(self, name, erase, checks=()):
+    def __init__(self, name, erase, checks=(), *, caches=False):
+        cache = {}
         self.values, self.ever, self.workload = {}, {}, WORKLOADS[name](without={"cas"})
 
         async def write(_, key, value=None):
             self.values[key] = self.ever[key] = value
+            cache.pop(key, None)
 
         async def read(_, key):
-            return self.values.get(key)
+            return cache.setdefault(key, self.values.get(key)) if caches else self.values.get(key)
 
         async def members(_):
             return [*self.values]
@@ -73,6 +75,11 @@ def test_deleted_data_that_comes_back_after_the_load_is_found(name, kind):
     assert correct.judged().valid is Validity.YES
     assert Counter(op.f for op in correct.history.ops if op.type == "ok")[correct.workload.delete_method] > 5
     assert {it.kind for it in Store(name, erases).judged(forgets_deletes=True).anomalies} == {kind}
+
+
+def test_a_cache_that_deletes_leave_alone_does_not_turn_them_off():
+    assert Store("register", erases, caches=True).judged().valid is Validity.NO
+    assert Store("register", lambda values, key: None, caches=True).judged().valid is Validity.YES
 
 
 @pytest.mark.parametrize("name", ["register", "set"])
