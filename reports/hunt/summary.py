@@ -182,10 +182,15 @@ def clock(seconds: float) -> str:
 
 
 def frequency(finding: Group) -> str:
-    """Say how often a finding showed and came back, and how far it was shrunk."""
+    """Say how often a finding showed and came back, how far it was shrunk, and what it only seems to explain."""
     case = finding.cases[0]
     repeats = [came for it in finding.cases for came in it.repeats]
     before, after = failure_of(case.first).faults, case.failure.faults
+    merged = {
+        str(it.failure.name)
+        for it in finding.cases
+        if not finding.name.covers(it.failure.name, it.first.failed_workload)
+    }
     return "; ".join(
         [
             f"found in {count(len(finding.cases), 'run')}, first after {clock(finding.found_s)}",
@@ -193,6 +198,7 @@ def frequency(finding: Group) -> str:
             if repeats
             else "not repeated yet",
             f"shrunk from {count(before, 'fault')} to {after}" if after < before else count(after, "fault"),
+            *(f"{it} was not shrunk, and may be another bug" for it in sorted(merged)),
         ]
     )
 

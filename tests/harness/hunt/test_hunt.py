@@ -23,7 +23,7 @@ from crosswind.nemesis.schedule import draw, to_json
 from crosswind.reports.hunt.groups import grouped
 from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix, Options, Outcome, read
 from crosswind.reports.hunt.names import Name, is_excluded, name_of
-from crosswind.reports.hunt.summary import order, text
+from crosswind.reports.hunt.summary import frequency, order, text
 from crosswind.reports.stored.record import RecordError
 from tests.systems.stores import described
 
@@ -298,6 +298,10 @@ def test_equal_findings_are_grouped(names, findings):
         for at, name in enumerate(names.split())
     ]
     assert [str(group.name) for group in grouped(outcomes)] == findings.split()
+    told = " ".join(map(frequency, grouped(outcomes)))
+    for name in names.split():  # what --known would not exclude is named
+        is_covered = is_excluded(Name.parse(name), "set", findings.split())
+        assert (f"{name} was not shrunk" in told) != is_covered
 
 
 @pytest.mark.parametrize(
