@@ -66,6 +66,7 @@ class RunFacts(TypedDict, total=False):
     unsettled: str
     workers_online: bool
     roll_call: _Json
+    last_members: _Json
     final_reads: _Json
     sharded: bool
     bypasses: list[str]

@@ -1,4 +1,4 @@
-"""Members: after a change, all nodes that answer come to list the same members (nemesis/operator/membership.py)."""
+"""Members: after a change (nemesis/operator/membership.py) and at the end, all nodes come to list the same members."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from crosswind.checkers.history import History
 from crosswind.checkers.host import TOO_SLOW, lag_within, only_too_slow
+from crosswind.checkers.runs.calm import still_harmed
 from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import NS_PER_S, count
 
@@ -16,17 +17,27 @@ NAME = "members"
 def members(history: History) -> Verdict:
     changes = [fault for fault in history.faults() if "members" in fault.does.harms]
     anomalies, unknown = [], []
-    for fault in changes:
-        for found in fault.evidence.get("disagreements", ())[:1]:
-            said = (
-                f"{found['for_s']:g} s (catch_up_s) after {found['node']} was {found['change']}, with no other fault"
-                f" in force, the nodes still disagreed about the members: {_tell(found['members'])}"
-            )
-            until_ns, limit_ns = found["time_ns"], int(found["for_s"] * NS_PER_S)
-            if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
-                unknown.append(f"{TOO_SLOW}: {said}")
-            else:
-                anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
+    disagreements = [
+        (it, f"{it['node']} was {it['change']}, with no other fault in force")
+        for fault in changes
+        for it in fault.evidence.get("disagreements", ())[:1]
+    ]
+    if not disagreements and not still_harmed(history) and (last := history.facts.get("last_members")):
+        lists = {node: listed for node, listed in last["members"].items() if listed is not None}
+        if len({*map(tuple, lists.values())}) > 1:
+            disagreements.append((last | {"members": lists}, "the last fault"))
+        if silent := " and ".join(node for node in last["members"] if node not in lists):
+            unknown.append(f"{silent} listed the members before a change, but not at the end of the run")
+    for found, when in disagreements:
+        said = (
+            f"{found['for_s']:g} s (catch_up_s) after {when}, the nodes still disagreed about the members:"
+            f" {_tell(found['members'])}"
+        )
+        until_ns, limit_ns = found["time_ns"], int(found["for_s"] * NS_PER_S)
+        if lag_within(history.lag, until_ns - limit_ns, until_ns) > limit_ns / 2:
+            unknown.append(f"{TOO_SLOW}: {said}")
+        else:
+            anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
     proven = count(sum(fault.took_effect for fault in changes), "replacement")
     return conclude(
         NAME,

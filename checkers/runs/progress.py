@@ -126,8 +126,9 @@ def _only_restarts(fault: FaultWindow) -> bool:
 
 
 def _damages(fault: FaultWindow) -> bool:
-    """Return whether a node may refuse to serve for good after this fault."""
-    return fault.took_effect and "data" in fault.does.harms and fault.target != "slow"
+    """Return whether a node may refuse to serve for good after this fault. One that was added anew may not."""
+    is_lasting = fault.target != "slow" and "added" not in fault.evidence
+    return fault.took_effect and "data" in fault.does.harms and is_lasting
 
 
 def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:

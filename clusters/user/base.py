@@ -118,6 +118,13 @@ class Described(ABC):
     @abstractmethod
     async def still_harmed(self) -> list[str]: ...
 
+    async def last_members(self) -> Facts:
+        """Wait until the nodes list the same members again, if these were changed; else return {}.
+
+        Facts: {"members": {node: its list, or None}, "for_s": the longest wait, "time_ns": its end}.
+        """
+        return {}
+
     @cached_property
     def logs(self) -> LogFollower:
         """The log files and patterns that the class names."""

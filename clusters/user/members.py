@@ -9,9 +9,11 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from crosswind._polling import until
 from crosswind.clusters.disks.of_nodes import STAYS_S
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
+from crosswind.clusters.logs.files import log_of
 from crosswind.clusters.machine.clock import HostClock
 from crosswind.clusters.user.base import MISTAKES
 from crosswind.clusters.user.clients.client import describe
@@ -21,7 +23,9 @@ from crosswind.system.description import Description, Hook
 # Deletes all that a node has written, besides its output. It runs in the directory that the cluster has made for the
 # node, and follows no link out of it.
 EMPTY = "find . -mindepth 1 -maxdepth 1 ! -name 'std*.log' -exec rm -rf {} + && sync ."
-FILES = "find . -type f ! -path './std*.log'"
+# The files that may hold data. A lock is empty.
+FILES = "find . -type f -size +0 ! -path './std*.log' ! -name '*.pid'"
+POLL_S = 0.1
 
 
 class Members(Roles):
@@ -31,6 +35,7 @@ class Members(Roles):
         super().__init__(system, seed, nodes, data_dir)
         self._removed: set[str] = set()  # those that are no members now
         self._wiped: set[str] = set()  # members that have lost their files
+        self._listing: set[str] = set()  # those that have listed the members before a change
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
@@ -49,9 +54,8 @@ class Members(Roles):
 
     async def wipe(self, name: str) -> Facts:
         listed = await self.run_on(name, ["sh", "-c", FILES])
-        files = {*listed.stdout.decode(errors="replace").splitlines()} - {
-            f"./{it}" for it in self._given[name]
-        }
+        found = {it.removeprefix("./") for it in listed.stdout.decode(errors="replace").splitlines()}
+        files = [it for it in found - {*self._given[name]} if not log_of(it, self._log_settings[name].files)]
         self._wiped.add(name)
         await self._start_over(name, joins=False)
         return {"files": len(files)}
@@ -86,6 +90,7 @@ class Members(Roles):
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """A node that cannot leave while it runs, since others have only just come back, is killed first."""
         before = await self._members()
+        self._listing |= before.keys()
         if refused := await self.ask_to_remove(name, self.nodes):
             await self._ask("kill", names=[name])
         agreement = _Agreement(self.options.catch_up_s, disturbed)
@@ -139,6 +144,19 @@ class Members(Roles):
         facts |= agreement.facts(name, "added")
         facts["disagreements"][:0] = removed["disagreements"]
         return {name: facts}
+
+    async def last_members(self) -> Facts:
+        """A node may forget a change long after it has agreed to it, such as at its next start."""
+        if not self._listing or self._removed:
+            return {}
+        asked, within_s = sorted(self._listing - self.damaged_nodes()), self.options.catch_up_s
+
+        def agree(lists: Mapping[str, list[str]]) -> bool:
+            return all(it in lists and lists[it] == lists[asked[0]] for it in asked)
+
+        said = await until(self._members, within_s, POLL_S, agree)
+        lists = {it: said.get(it) for it in asked}
+        return {"members": lists, "for_s": within_s, "time_ns": HostClock().now_ns()}
 
     async def _start_over(self, name: str, *, joins: bool) -> None:
         """Delete the files of a node that is down, so that its next start is a first one."""

@@ -427,7 +427,10 @@ class _Phases:
 
     async def catch_up(self) -> RunFacts:
         await self._around.catch_up()
-        return {"unsettled": await self._cluster.unsettled()}
+        facts: RunFacts = {"unsettled": await self._cluster.unsettled()}
+        if last := await self._cluster.last_members():
+            facts["last_members"] = last
+        return facts
 
     async def end(self, *, recovered: bool) -> RunFacts:
         return await self._around.end() if recovered else {}

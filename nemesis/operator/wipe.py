@@ -36,7 +36,7 @@ class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
 
     async def wipe(self, node: str) -> Facts:
         """Delete the files of a node that is down. It is one of `damaged_nodes` until it is added as a new member.
-        Facts: {"files": how many of them the node had written}."""
+        Facts: {"files": how many of them may have held its data}."""
 
     async def start_wiped(self, node: str) -> Facts:
         """Start the node, and wait until it answers or ends. Facts: {"runs": bool, "said": its last line if not}."""
@@ -75,7 +75,7 @@ class Wipe(BaseNemesis):
         force.injected[step.number] = ended(killed, {}, [f"the files of {node} were not deleted"], "")
         if await _is_served_without(cluster, killed.nodes):
             wiped = await cluster.wipe(node)
-            nothing = f"{node} had written no file into node.directory, so it lost nothing"
+            nothing = f"{node} had written no data into node.directory, so it lost nothing"
             how = f"the others served without it; deleted its files ({wiped['files']:,})"
             evidence = ended(killed, {"wiped": wiped}, [] if wiped["files"] else [nothing], how)
         else:

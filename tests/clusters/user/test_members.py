@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from crosswind._polling import until
-from crosswind.checkers.history import History, Op
+from crosswind.checkers.history import Declared, History, Op
 from crosswind.checkers.runs.members import members
+from crosswind.checkers.runs.progress import workload_progress
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
@@ -102,8 +105,14 @@ class Led(Club):
 
 
 class Linked(Club):
+    """node-1 keeps its data elsewhere."""
+
+    log_files = ["server.log"]
+
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        return Start(["sh", "-c", "ln -s ../outside link; exec sleep 60"], files={"settings": ""})
+        beside = "touch LOCK; echo $$ > server.pid; echo up > server.log; [ $0 = node-1 ] || echo 1 > wal.log"
+        script = f"{beside}; ln -s ../outside link; exec sleep 60"
+        return Start(["sh", "-c", script, node.name], files={"settings": "quick"})
 
 
 @pytest.mark.slow
@@ -121,14 +130,15 @@ def test_a_node_leaves_alive_if_only_the_leader_takes_the_request(name: str, tmp
 
 
 @pytest.mark.slow
-def test_a_wipe_follows_no_link_and_counts_only_what_the_node_wrote(tmp_path: Path) -> None:
+def test_a_wipe_follows_no_link_and_counts_only_what_may_be_data(tmp_path: Path) -> None:
     async def wipe() -> None:
         cluster = SystemCluster(Linked, 1, NAMES, data_dir=tmp_path)
         await cluster.start()
         try:
-            assert await until((tmp_path / "node-1" / "link").exists, 60, 0.01)
-            await cluster.kill(["node-1"], lose_unsynced=False)
-            assert await cluster.wipe("node-1") == {"files": 0}
+            for name, files in (("node-1", 0), ("node-3", 1)):
+                assert await until((tmp_path / name / "link").exists, 60, 0.01)
+                await cluster.kill([name], lose_unsynced=False)
+                assert await cluster.wipe(name) == {"files": files}
         finally:
             await cluster.stop()
 
@@ -168,6 +178,46 @@ def test_nodes_that_still_disagree_after_other_faults_are_a_finding(tmp_path: Pa
     assert found.kind == "members-disagree"
     assert "[node-1, node-3] at node-1; [node-1, node-2, node-3] at node-3" in members(History(ops)).summary
     assert members(History(ops, lag=[(found.time_ns, 10**8)])).valid is Validity.UNKNOWN
+
+
+@pytest.mark.slow
+def test_the_nodes_must_still_agree_at_the_end(tmp_path: Path) -> None:
+    later: dict[str, Any] = {}
+
+    class Fickle(Club):
+        catch_up_s = 0.1
+
+        def members(self, node: Node) -> set[str]:
+            if (listed := later.get(node.name, self.voters)) is None:
+                raise OSError("no configuration")
+            return {*listed}
+
+    async def verdicts() -> list[Validity]:
+        cluster, found = SystemCluster(Fickle, 1, NAMES, data_dir=tmp_path), []
+        await cluster.start()
+        try:
+            assert not await cluster.last_members()
+            await cluster.add_node("node-2")
+            for later["node-3"] in (NAMES, ["node-3"], None):
+                found.append(members(History(facts={"last_members": await cluster.last_members()})).valid)
+        finally:
+            await cluster.stop()
+        return found
+
+    assert asyncio.run(verdicts()) == [Validity.YES, Validity.NO, Validity.UNKNOWN]
+
+
+@pytest.mark.parametrize(("evidence", "kinds"), [({}, []), ({"added": {}}, ["node-stuck"])])
+def test_a_wiped_node_must_serve_only_if_it_was_added_anew(evidence: Facts, kinds: list[str]) -> None:
+    said = {"step": 0, "took_effect": True, "nodes": ["node-1"], "evidence": evidence}
+    each = enumerate(product(("inject", "heal"), ("invoke", "info")))
+    ops = [Op(at, at, "nemesis", kind, "wipe", said | {"action": action}) for at, (action, kind) in each]
+    facts = {
+        "declared": {"wipe": {**dict.fromkeys(Declared._fields, False), "harms": ["data"]}},
+        "phases": {"recovered": 9},
+        "roll_call": {"catch_up_s": 1, "stuck": {"node-1": {"why": "", "op": None, "may_follow": False}}},
+    }
+    assert [it.kind for it in workload_progress(History(ops, facts=facts)).anomalies] == kinds
 
 
 class Unwelcoming(Club):
