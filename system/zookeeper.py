@@ -34,7 +34,7 @@ SESSION_MS = 3000
 # How often an update is tried again whose guard failed, since another client was faster.
 ATTEMPTS = 20
 # A node that is deleted and created again counts its versions from 0, so a version alone does not show that it is
-# unchanged. Each delete therefore also changes this node, which a compare-and-set checks.
+# unchanged. Each delete therefore also changes this node, which a compare-and-set checks. The first one creates it.
 DELETIONS = "deletions"
 # kazoo warns of each lost connection, which the history shows already.
 LOG = logging.Logger("kazoo", logging.ERROR)
@@ -96,7 +96,7 @@ class Zookeeper(System):
     def prepare(self, nodes: Sequence[Node]) -> None:
         client = self.Client(nodes[0], nodes)
         try:
-            for name, value in {"set": None, "queue": None, "ids": None, DELETIONS: None, **ACCOUNTS}.items():
+            for name, value in {"set": None, "queue": None, "ids": None, **ACCOUNTS}.items():
                 client.create(name, value)
         finally:
             client.close()
@@ -105,6 +105,7 @@ class Zookeeper(System):
         """One session of kazoo with one server. It ends with its connection. Values are JSON."""
 
         max_value_bytes = 100_000
+        _has_deletions = False
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             from kazoo.client import KazooClient
@@ -142,7 +143,9 @@ class Zookeeper(System):
                 pass  # created or deleted in between
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            found = self.update([DELETIONS, key], lambda old: {key: new} if old[key] == expected else {})
+            self._has_deletions = self._has_deletions or self.get(DELETIONS)[1] is not None
+            keys = [DELETIONS, key] if self._has_deletions else [key]
+            found = self.update(keys, lambda old: {key: new} if old[key] == expected else {})
             return bool(found[key] == expected)
 
         def add(self, element: int) -> None:
@@ -221,7 +224,7 @@ class Zookeeper(System):
                     return True
                 if self.get(DELETIONS)[1] is not None:
                     return False
-                self.create(DELETIONS, None)  # a subclass has its own `prepare`
+                self.create(DELETIONS, None)
 
         def _erase(self, key: str) -> bool:
             return self.wait(self.kazoo.delete_async(f"/{key}")) is not None
