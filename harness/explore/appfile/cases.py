@@ -12,6 +12,7 @@ from functools import partial
 from crosswind.harness.explore.appfile.recorder import Recording, Write, settled, work
 from crosswind.harness.explore.appfile.replay import READS, replay
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Rules
+from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Masks, Snapshot, Stores
 from crosswind.harness.scripted import App
@@ -101,7 +102,7 @@ class Chooser:
                 skipped[
                     f"{name} -> {write.status}", "it failed during the recording, so its success is not known"
                 ] += 1
-            elif not facts:
+            elif not facts or self._only_logs_in(write):
                 skipped[name, "it changed only sessions, caches, times of last use or ignored tables"] += 1
             else:
                 # One route may serve several forms, which differ in the columns that they update.
@@ -122,6 +123,12 @@ class Chooser:
         for (name, reason), count in skipped.items():
             self._account.leave_out(REQUESTS, f"{name}, skipped", reason, Effect.NONE, count)
         return kinds
+
+    def _only_logs_in(self, write: Write) -> bool:
+        """Tell whether a request has saved a session, and beside it only times such as that of the last login."""
+        comparison = Comparison(self._rules, self._sessions)
+        is_idle = not comparison.view(write.changes)
+        return is_idle and any(it.table in comparison.sessions for it in write.changes)
 
     def _is_judged(self, table: str) -> bool:
         patterns = (*self._rules.ignore, *self._rules.cache)

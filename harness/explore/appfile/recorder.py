@@ -184,13 +184,18 @@ class Recorder:
         """Pass a request on, and note what it has changed. The body is None if it is a stream."""
         path, is_get = request.target.partition("?")[0], request.method in READS
         fetch = partial(self._fetch, request, link)
-        if is_get and path in self._polls:
+        # A browser that asks for a page does not poll, however slow the page is.
+        is_page = any(
+            it.lower() == "accept" and value.startswith("text/html") for it, value in request.headers
+        )
+        may_poll = is_get and not is_page
+        if may_poll and path in self._polls:
             return await _in_thread(fetch)
         async with self._turn:
             before, fetching = await _in_thread(self._before), _in_thread(fetch)
             # The first requests of an application are often slow, and are no polls.
             patience_s = LONG_POLL_S if self._recording.writes else self._timeout_s
-            await asyncio.wait([fetching], timeout=patience_s if is_get else MOST_WAIT_S)
+            await asyncio.wait([fetching], timeout=patience_s if may_poll else MOST_WAIT_S)
             if not fetching.done() or fetching.result()[1] is None:
                 self._recording.passed[request.name()] = STREAM
                 self._polls.add(path)

@@ -92,6 +92,7 @@ async def event(request):
         if not nonces:
             raise web.HTTPGone
         nonces.clear()
+    await asyncio.sleep(float(request.query.get("takes_s", 0)))
     if what != "nothing":
         await sql("INSERT INTO events (what) VALUES (%s)", f"{what} of {len(await request.read())} bytes")
     return web.Response(status=429 if what == "limited" else 200)

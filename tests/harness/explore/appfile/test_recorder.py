@@ -48,7 +48,8 @@ async def use(url):
         await http.post("/notes/bob/rename", data={"title": "b"})
         await http.post("/notes/alice/rename", data={"title": "a"})
         await http.put("/event/upload", data=chunks())
-        await http.get("/event/unsubscribe")
+        slow = {"takes_s": 1.2 * recorder.LONG_POLL_S}
+        await http.get("/event/unsubscribe", params=slow, headers={"Accept": "text/html,*/*;q=0.8"})
         for what in ("nonce", "limited", "nothing"):
             await http.post(f"/event/{what}")
         poll.cancel()
