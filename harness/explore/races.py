@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 from collections.abc import Callable
 
@@ -117,11 +118,13 @@ class RaceExplorer:
         result: Exploration,
         progress: Progress,
         budget_s: float,
+        share_s: float = math.inf,
     ) -> None:
         assert result.switches is not None
         self._runner, self._scenario, self._result, self._progress = runner, scenario, result, progress
-        self._switches, self._budget_s, self._until_s = result.switches, budget_s, 0.0
-        self._spent = f"budget_s={budget_s:g} was used up"
+        self._switches, self._budget_s, self._until_s = result.switches, min(budget_s, share_s), 0.0
+        limit = "its share of the time limit" if share_s < budget_s else f"budget_s={budget_s:g}"
+        self._spent = f"{limit} was used up"
         self._warm_up: str | None = ""
         # The trials that passed, with their steps, to show the nearest beside a failure.
         self._passed: list[Trial] = []

@@ -224,9 +224,10 @@ class _Search:
                     if is_race:
                         runner.scenario.order = ""
                         no_faults = Selection([], "", "", 1, "", in_orders=True)
-                        RaceSearch(runner, runner.scenario, result, progress, self.budget_s).explore(
-                            no_faults
-                        )
+                        # The first races must not use up the time of all later cases.
+                        share_s = self.limits.share_s(len(runner.cases) - runner.place)
+                        races = RaceSearch(runner, runner.scenario, result, progress, self.budget_s, share_s)
+                        races.explore(no_faults)
                     else:
                         faults = FaultSearch(
                             runner, self.jobs, result, progress, self.pairs_s, self.is_thinned

@@ -11,6 +11,7 @@ import crosswind
 from crosswind import Rules, Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.stopping import Limits
 
 pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
 ENV = {"DB": "{db}", "BANK": "{bank}", "HOST": "{listen.host}", "PORT": "{listen.port}"}
@@ -128,3 +129,13 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     with pytest.warns(crosswind.IncompleteExploration):
         result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
     assert len(result.trials) == 1 and names_of(result) == [finding.name]
+
+
+def test_a_race_leaves_later_cases_their_share_of_the_time_limit(monkeypatch):
+    assert Limits(False, 600).share_s(3) <= 200 < Limits(False, None).share_s(3)
+    asked = []
+    monkeypatch.setattr(Limits, "share_s", lambda _, parts: asked.append(parts) or 0)
+    cases = [Case((posting("heals"),) * 2), Case((posting("swallows"),))]
+    result = explore_cases(ROLES, cases, Rules(), "lose-request", title="t", command=lambda it: it.name)
+    assert asked == [2] and [it.rule for it in result.findings] == ["acknowledged"]
+    assert any(it.is_gap and it.reason == "its share of the time limit was used up" for it in result.account)
