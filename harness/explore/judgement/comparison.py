@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 
 from crosswind.harness.explore.judgement.actions import Rules
 from crosswind.harness.explore.state import Change, Difference, Fact, Masks, State, View, differences
-from crosswind.harness.explore.state.masks import TIME
+from crosswind.harness.explore.state.masks import TIME, leaves
 
 
 def _words(pattern: str) -> re.Pattern[str]:
@@ -24,7 +24,19 @@ _LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|audits?|history|
 _ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
 _LAST_USE = _words(r"last|updated|modified|accessed|seen|touched|heartbeat")
 _ONE_TIME = _words(r"tokens?|nonces?|otp|magic_?links?")
-_GIVEN_UP = re.compile(r"fail(ed|ure)?|error|cancell?ed|aborted|rolled.back", re.IGNORECASE)
+_GIVEN_UP = re.compile(
+    r"(\w+_)?failed(_\w+)?|fail(ure)?|error(ed)?|cancell?ed|aborted|abandoned|rolled.back|timed.out",
+    re.IGNORECASE,
+)
+_AMOUNT = _words(r"amount|price|cents|cost|fee|quantity|qty|points|credits|hours")
+_OF_ATTEMPTS = _words(r"audit\w*|attempts")
+# A key that a user was promised cannot be computed again, as an entry of a cache can.
+_PROMISED = _words(r"verif\w*|confirm\w*|reset|otp|invit\w*|reservations?")
+_DERIVED = _words(r"cached?|lock|cooldown|attempts|count")
+_REPORTS = _words(
+    r"alerts?|errors?|logs?|events?|envelope|metrics|traces|notif\w*|messages?|e?mails?|send|slack"
+)
+_UNDOES = _words(r"refunds?|void|cancel\w*|revers\w*|rollback|release")
 _STUB = "stub"
 
 
@@ -67,7 +79,7 @@ class Comparison:
         }
         self._usual_calls |= {_call(it) for it in facts if it.change.store == _STUB}
         self._has_other_work |= only_reads or any(
-            not (it.change.expires or _LIMITS.search(it.table) or _LOGS.search(it.table))
+            not (it.change.expires or _LIMITS.search(it.table) or _is_log(it))
             and (it.kind != "update" or not all(_ATTEMPTS.search(path) for path, _ in it.values))
             and not self._why_unjudged(it)
             for it in facts
@@ -91,7 +103,8 @@ class Comparison:
         table, row = fact.table, fact.change.new or fact.change.old or {}
         if any(re.search(it, table) for it in self._rules.ignore):
             return "since `ignore` names it"
-        if table in self.sessions or (_SESSIONS.search(table) and any(map(_OF_A_SESSION.search, row))):
+        is_session = _SESSIONS.search(table) and any(map(_OF_A_SESSION.search, row)) and not _has_amount(fact)
+        if table in self.sessions or is_session:
             self.sessions.add(table)
             return "since it holds sessions"
         if table in self.first_only | self._fleeting:
@@ -113,7 +126,11 @@ class Comparison:
     def match(self, state: State, wanted: State, *, in_race: bool = False) -> Match:
         """Compare a state with one of a run without faults."""
         found, match = differences(self.view(state), self.view(wanted)), Match()
-        undoing = {it.table for it in found if it.got and self._is_unusual_call(it.got)}
+        undoing = Counter[str]()
+        for it in found:
+            if it.got and self._is_unusual_call(it.got):
+                path = _call(it.got)[1]
+                undoing[it.table] += it.count if _UNDOES.search(path) or not _REPORTS.search(path) else 0
         for difference in found:
             if reason := self._excuse(difference, undoing, in_race=in_race):
                 match.excused.append(f"Excused: {difference}, {reason}")
@@ -125,7 +142,27 @@ class Comparison:
                 match.is_exact = False
         return match
 
-    def _excuse(self, difference: Difference, undoing: Collection[str], *, in_race: bool) -> str:
+    def undone(self, state: State, wanted: State) -> list[Difference]:
+        """Return the refunds and the like that only faults cause, unless the state has more calls for them to undo."""
+        got, usual = (
+            sum(
+                it.change.store == _STUB and not self._is_unusual_call(it)
+                for it in self.masks.view(some).elements()
+            )
+            for some in (state, wanted)
+        )
+        return [
+            it
+            for it in differences(self.view(state), self.view(wanted))
+            if got <= usual and it.got and it.kind == "extra" and self._undoes(it.got)
+        ]
+
+    def _undoes(self, fact: Fact) -> bool:
+        if self._is_unusual_call(fact):
+            return bool(_UNDOES.search(_call(fact)[1]))
+        return fact.table not in self._usual and bool(_UNDOES.search(fact.table))
+
+    def _excuse(self, difference: Difference, undoing: Counter[str], *, in_race: bool) -> str:
         got, wanted, table = difference.got, difference.wanted, difference.table
         fact = got or wanted
         assert fact
@@ -136,7 +173,7 @@ class Comparison:
         is_of_token = difference.paths and all(map(_ONE_TIME.search, difference.paths))
         if in_race and is_of_token and is_used_token([fact]):
             return "but using up one token may also void the next, so that the user needs a new one"
-        if is_surplus and table in undoing:
+        if is_surplus and (self._is_unusual_call(fact) or difference.count <= undoing[table]):
             return "but a call that only faults cause may report the failure, or undo the work"
         if is_surplus and table not in self._usual and fact.change.store != _STUB:
             return "but no run without faults writes there, so it may be a log of errors"
@@ -144,10 +181,10 @@ class Comparison:
 
     def _excuse_record(self, difference: Difference, fact: Fact, is_surplus: bool, in_race: bool) -> str:
         """Return why a difference only records how the work was done, if it does."""
-        table, wanted = difference.table, difference.wanted
-        if is_surplus and (_LOGS.search(table) or (in_race and _is_transition(fact))):
+        wanted = difference.wanted
+        if is_surplus and (_is_log(fact) or (in_race and _is_transition(fact))):
             return "but a log may have a row for each attempt"
-        if in_race and difference.kind == "different" and fact.kind == "insert" and _LOGS.search(table):
+        if in_race and difference.kind == "different" and fact.kind == "insert" and _is_log(fact):
             return "but a log tells what each request has seen"
         is_of_old = difference.paths and all(it.startswith("old") for it in difference.paths)
         if in_race and is_of_old and fact.kind == "insert" and _is_transition(fact):
@@ -161,7 +198,9 @@ class Comparison:
 
     def _is_cached(self, fact: Fact) -> bool:
         is_named = any(re.search(it, fact.table) for it in self._rules.cache)
-        return is_named or (fact.change.expires and self._has_other_work)
+        key = fact.table.partition(":")[2]
+        is_promised = _PROMISED.search(key) and not _DERIVED.search(key)
+        return is_named or (fact.change.expires and self._has_other_work and not is_promised)
 
     def _is_unusual_call(self, fact: Fact) -> bool:
         return fact.change.store == _STUB and _call(fact) not in self._usual_calls
@@ -182,14 +221,28 @@ def is_used_token(facts: Iterable[Fact]) -> bool:
 
 def _without_repeated_calls(state: State) -> State:
     """Return a state in which equal calls to a stub count once, if their method or a key makes them idempotent."""
-    kept: list[Change] = []
-    for it in state:
+    kept: dict[object, Change] = {}
+    for at, it in enumerate(state):
         is_idempotent = it.store == _STUB and (
-            it.key.startswith(("PUT ", "DELETE ")) or "idempot" in str(it.new).lower()
+            it.key.startswith(("PUT ", "DELETE "))
+            or any(leaf and "idempot" in f"{it.key} {path}".lower() for path, leaf in leaves(it.new))
         )
-        if not (is_idempotent and it in kept):
-            kept.append(it)
-    return tuple(kept)
+        # A retry may tell the time at which it was sent.
+        values = [
+            (path, leaf if "idempot" in path.lower() or not TIME.fullmatch(leaf or "") else "")
+            for path, leaf in (leaves(it.new) if is_idempotent else ())
+        ]
+        kept[(it.table, *values) if is_idempotent else at] = it
+    return tuple(kept.values())
+
+
+def _has_amount(fact: Fact) -> bool:
+    """Tell whether a row counts money or goods, which makes it work whatever its table is called."""
+    return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
+
+
+def _is_log(fact: Fact) -> bool:
+    return bool(_LOGS.search(fact.table) and (_OF_ATTEMPTS.search(fact.table) or not _has_amount(fact)))
 
 
 def _is_last_use(path: str, leaf: str | None) -> bool:

@@ -55,6 +55,13 @@ class UnderFault:
         state = self._settle([self._once.state], linger_s, may_be_undone=not is_success)
         done = self._match(state, self._once.state)
         if not done.differences:
+            # A call that was lost on its way to a stub may be cancelled to be safe, and then be made again.
+            undone = self._comparison.undone(state, self._once.state)
+            if undone := [it for it in undone if not it.table.startswith(f"{self._point.target}:")]:
+                said = f"its work stays although it has taken it back: {clause(undone)}"
+                return self._finding(
+                    Rule.ATOMIC, f"{self._name} {answered(reply)} {self._after}; {said}", undone
+                )
             return None if is_success else self._refused(reply, state)
         if is_success:
             is_doubled = any(it.kind in ("doubled", "extra") for it in done.differences)
@@ -97,11 +104,16 @@ class UnderFault:
         if self._is_scripts_own(state):
             return None
         left = self._comparison.view(state)
-        # After a restart, each connection of a pool may fail once.
-        for _ in range(_MOST_FAILURES if self._point.fault == "restart" else 2):
-            again = self._bench.perform(self._action)
-            if again.answer is not Answer.ERROR or self._comparison.view(self._bench.read()) != left:
-                break
+        lasting = self._comparison.view(self._once.state)
+        again = self._retry()
+        is_refused = admits_failure(again, self._once.replies[0]) or self._is_second_reply(again)
+        locks = [it for it in left if it.change.expires and it not in lasting and it.kind == "insert"]
+        if is_refused and locks:
+            self.excused.append(
+                f"{name} can leave `{locks[0].table}` behind, and is refused until that expires"
+            )
+            self._bench.stores.expire({it.table for it in locks})
+            again = self._retry()
         retried = self._settle(ends, 0.0, may_be_undone=False)
         matches = [self._comparison.match(retried, it) for it in ends]
         if healed := next((it for it in matches if not it.differences), None):
@@ -109,15 +121,6 @@ class UnderFault:
             if half := self._comparison.match(state, ()).differences:
                 tables = ", ".join(f"`{it}`" for it in tables_of(half))
                 self.excused.append(f"{name} can fail with only {tables} changed; a retry completes the work")
-            return None
-        is_refused = admits_failure(again, self._once.replies[0]) or self._is_second_reply(again)
-        lasting = self._comparison.view(self._once.state)
-        if is_refused and (
-            locks := [it for it in left if it.change.expires and it not in lasting and it.kind == "insert"]
-        ):
-            self.excused.append(
-                f"{name} can leave `{locks[0].table}` behind, and is refused until that expires"
-            )
             return None
         if is_used_token(left):
             self.excused.append(
@@ -129,6 +132,15 @@ class UnderFault:
             found = differences(self._comparison.view(retried), lasting)
         sentence = f"{name} {answered(reply)} {self._after}; its retry {answered(again)}, and {clause(found)}"
         return self._finding(Rule.ATOMIC, sentence, found)
+
+    def _retry(self) -> Reply:
+        left = self._comparison.view(self._bench.read())
+        # After a restart, each connection of a pool may fail once.
+        for _ in range(_MOST_FAILURES if self._point.fault == "restart" else 2):
+            again = self._bench.perform(self._action)
+            if again.answer is not Answer.ERROR or self._comparison.view(self._bench.read()) != left:
+                break
+        return again
 
     def _is_scripts_own(self, state: State) -> bool:
         """Tell whether a state follows from what the action itself has sent, whatever the application does.

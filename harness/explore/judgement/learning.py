@@ -94,12 +94,12 @@ class Expected:
 
     def learn_again(self) -> bool:
         """Run the case once more without faults. Tell whether a value has varied that had seemed constant."""
-        before = self.comparison.masks.listed()
+        before = self.comparison.masks.extent()
         is_race = len(self.case.actions) > 1
         sequences = {_names(it): it for it in (self._sequences if is_race else [[*self.case.actions]])}
         for actions in sequences.values():
             self._learn(actions, len(self.runs_of(actions)) + 1)
-        return self.comparison.masks.listed() != before
+        return self.comparison.masks.extent() != before
 
     def is_confirmed(self, match: Match) -> bool:
         """Tell whether a state differs only as one did that was not mended in time, so that no trial waits again."""
@@ -171,7 +171,7 @@ def _drifts(runs: Sequence[Run], ignored: Sequence[str]) -> list[str]:
     numbers: dict[tuple[str, str, str], list[int]] = defaultdict(list)
     for change in (it for run in runs for it in run.state if it.old):
         for path, leaf in leaves(change.new):
-            if re.fullmatch(r"-?\d{1,9}", leaf or "") and not _DRAWN.search(path):
+            if re.fullmatch(r"-?\d{1,9}", leaf or "") and not any(map(_DRAWN.search, (path, change.key))):
                 numbers[change.table, change.key, path].append(int(leaf or 0))
     return [
         f"`{table}.{path}` goes on from the run before"

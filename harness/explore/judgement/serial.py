@@ -15,6 +15,7 @@ from crosswind.harness.explore.state import State, show
 from crosswind.reports.exploration.finding import Finding, Row, Rule
 
 _DELETES = re.compile(r"(?<![a-z])(delete|remove|destroy|discard|log_?out|unsubscribe)", re.IGNORECASE)
+_FLAG = re.compile(r"delet|remov|activ|enabled|subscribed|visible|hidden|stat(us|e)|^is_", re.IGNORECASE)
 _DURATION = re.compile(r"(took|elapsed|duration|latency|_ms)$", re.IGNORECASE)
 
 
@@ -114,8 +115,15 @@ class Race:
         return notes
 
     def _both_delete(self) -> bool:
-        """Tell whether both have asked to delete something. Using up a voucher is no such request."""
-        return all(
+        """Tell whether both have asked to delete something. Using up a voucher, or taking from a stock, is not that."""
+        view = self._expected.comparison.view(self._expected.alone[0].state)
+        changes = [it for it in view if it.kind != "insert"]
+        only_counts = bool(changes) and all(
+            it.values
+            and all((leaf or "")[-1:].isdigit() and not _FLAG.search(path) for path, leaf in it.values)
+            for it in changes
+        )
+        return not only_counts and all(
             reply.answer is Answer.SUCCESS and _DELETES.search(" ".join([name, *run.calls[-1:]]))
             for name, reply, run in zip(self._names, self._replies, self._expected.alone, strict=True)
         )

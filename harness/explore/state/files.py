@@ -54,9 +54,11 @@ class Folder:
         for (name, (content, mode)), count in sorted(
             minus(wanted, self.delta()).items(), key=lambda it: it[1]
         ):
-            if count < 0:
-                Path(name).unlink()
-            else:
+            # A command may have put a link in the file's place, and that leads to a file of the user's.
+            if any(it.is_symlink() for it in Path(name).parents if self._path in it.parents):
+                raise StoreError(f"a command has replaced the folder of {name} by a link; let it make a copy")
+            Path(name).unlink(missing_ok=True)
+            if count > 0:
                 Path(name).parent.mkdir(parents=True, exist_ok=True)
                 Path(name).write_bytes(content)
                 Path(name).chmod(mode)

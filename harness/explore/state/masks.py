@@ -49,10 +49,13 @@ View = Counter[Fact]
 
 
 class Masks:
-    """What varies between equal runs, for each column and each path into a column's JSON."""
+    """What varies between equal runs, for each column and each path into a column's JSON.
+
+    An updated row has masks of its own, since one column may hold a random value in one row and a sum in the next.
+    """
 
     def __init__(self) -> None:
-        self._levels: dict[tuple[str, str], int] = {}
+        self._levels: dict[tuple[str, str, str], int] = {}
         self._numbered: set[str] = set()  # tables with JSON whose names are ids
         self._chosen: set[str] = set()  # times that are compared exactly
         self._now = time.time()
@@ -68,12 +71,14 @@ class Masks:
                 if len({*map(len, alike)}) == 1:
                     self._numbered.add(table)
         for level in (_TIMES, _NUMBERS, _TOKENS):
-            seen: dict[tuple[str, str], list[Counter[str]]] = defaultdict(lambda: [Counter() for _ in states])
+            seen: dict[tuple[str, str, str], list[Counter[str]]] = defaultdict(
+                lambda: [Counter() for _ in states]
+            )
             for run, state in enumerate(states):
                 for fact in self.view(state).elements():
                     for path, leaf in fact.values:
                         if leaf is not None:
-                            seen[fact.table, path][run][leaf] += 1
+                            seen[fact.table, fact.key, path][run][leaf] += 1
             for place, runs in seen.items():
                 varies = any(it != runs[0] and it.total() == runs[0].total() for it in runs)
                 if varies and self._levels.get(place, _TIMES) == level:
@@ -84,18 +89,22 @@ class Masks:
 
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
-        return sorted(f"{table}.{path}" for table, path in self._levels)
+        return sorted({f"{table}.{path}" for table, _, path in self._levels})
+
+    def extent(self) -> int:
+        """Return a number that grows whenever more is masked."""
+        return sum(self._levels.values())
 
     def _fact(self, change: Change) -> Fact:
         table, old, new = change.table, dict(leaves(change.old)), dict(leaves(change.new))
         if change.new is None:
             return Fact(table, "delete", change.key, (), change)
         if change.old is None:
-            return Fact(table, "insert", "", self._masked(table, new), change)
+            return Fact(table, "insert", "", self._masked(table, "", new), change)
         changed = {path: new.get(path) for path in old | new if old.get(path) != new.get(path)}
         # A time in whole seconds may or may not have changed, so it cannot count beside other values.
         others = {path: it for path, it in changed.items() if not self._is_renewed(old.get(path), it)}
-        values = self._masked(table, others or changed)
+        values = self._masked(table, change.key, others or changed)
         return Fact(table, "update" if others else "touch", change.key, values, change)
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
@@ -105,12 +114,12 @@ class Masks:
             return False
         return self._day(after) in ("<time>", self._day(before))
 
-    def _masked(self, table: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
+    def _masked(self, table: str, key: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
         masked = []
         for whole, leaf in values.items():
             path = without_tokens(whole)
             path = _NUMBER.sub("#", path) if table in self._numbered else path
-            masked.append((path, leaf and self._text(leaf, self._levels.get((table, path), _TIMES))))
+            masked.append((path, leaf and self._text(leaf, self._levels.get((table, key, path), _TIMES))))
         return tuple(sorted(masked, key=repr))
 
     def _text(self, text: str, level: int) -> str:

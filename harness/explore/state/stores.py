@@ -135,6 +135,21 @@ class Stores:
             with _named(name):
                 tracker.restore(wanted)
 
+    def expire(self, tables: Collection[str]) -> None:
+        """Delete the keys of these tables that are new since the last reset, as if their time were over."""
+        for (name, tracker), now, then in zip(
+            self._trackers, self._deltas(), self._origin.deltas, strict=True
+        ):
+            due = {
+                row: count
+                for row, count in minus(now, then).items()
+                if count > 0
+                and any(it.expires and it.table in tables for it in tracker.changes({row: count}))
+            }
+            if due:
+                with _named(name):
+                    tracker.restore(minus(now, due))
+
     def tables_named_by(self, cookies: Iterable[str]) -> set[str]:
         """Return the tables in which a part of a cookie, or its hash, is the key of a row that was seen to change."""
         parts = {part for it in cookies for part in _SESSION_ID.findall(unquote(it))}

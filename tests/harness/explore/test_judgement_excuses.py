@@ -13,7 +13,8 @@ from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged
 from crosswind.harness.explore.judgement.replies import admits_failure, with_status
 from crosswind.harness.explore.judgement.serial import Race
-from crosswind.harness.explore.state import Change, Masks
+from crosswind.harness.explore.state import Change, Masks, StoreError
+from crosswind.harness.explore.state.files import Folder
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement
 from crosswind.reports.exploration.page import write_report
@@ -90,6 +91,35 @@ TRIED = new("jobs", attempts=1, status="done")
             ([CHARGE], [CHARGE, CHARGE]),
             id="a compensation",
         ),
+        pytest.param(
+            ([CHARGE], [CHARGE, call("POST /alerts")]),
+            ([CHARGE], [CHARGE, call("POST /alerts"), CHARGE]),
+            id="a report undoes nothing",
+        ),
+        pytest.param(
+            ([CHARGE], [CHARGE] * 3 + [call("POST /refunds")] * 2),
+            ([CHARGE], [CHARGE] * 3 + [call("POST /refunds")]),
+            id="a refund undoes one call",
+        ),
+        pytest.param(
+            *(
+                ([ORDER, new(table, amount=5)], [ORDER, *[new(table, amount=5)] * 2])
+                for table in ("payment_attempts", "credit_history")
+            ),
+            id="a history of amounts",
+        ),
+        pytest.param(
+            *(([ORDER, new("car_sessions", token="a", price=it)], [ORDER]) for it in (None, 5)),
+            id="a session with a price",
+        ),
+        pytest.param(
+            *(([ORDER, new(it, True)], [ORDER]) for it in ("db:cache:verified:#", "db:verification:#")),
+            id="a code that was promised",
+        ),
+        pytest.param(
+            *(([ORDER], [ORDER, new("orders", status=it)]) for it in ("payment_failed", "no error")),
+            id="a failed step",
+        ),
     ],
 )
 def test_a_harmless_difference_is_excused_and_the_nearest_harmful_one_is_not(harmless, harmful):
@@ -103,11 +133,23 @@ def test_a_call_counts_once_only_if_its_method_or_its_key_says_so():
         comparison.learn([(one,), (other,)])
         return bool(comparison.match((one, other), (one,)).differences)
 
-    def keyed(key):
-        return new("bank:calls", store="stub", key="POST /a", idempotency_key=key)
+    def keyed(key, **more):
+        return new("bank:calls", store="stub", key="POST /a", idempotency_key=key, **more)
 
     assert not is_doubled(call("PUT /a"), call("PUT /a")) and is_doubled(CHARGE, CHARGE)
     assert not is_doubled(keyed(1), keyed(1)) and is_doubled(keyed(1), keyed(2))
+    assert is_doubled(keyed(None), keyed(None)) and is_doubled(keyed(1700000001), keyed(1700000002))
+    assert not is_doubled(keyed(1, sent=1700000001), keyed(1, sent=1700000002))
+
+
+def test_a_value_that_varies_in_one_row_masks_no_other_row():
+    def state(last, total):
+        return tuple(Change("totals", k, {"n": 0}, {"n": n}) for k, n in (("last", last), ("sum", total)))
+
+    comparison = Comparison(Rules(), ())
+    comparison.learn([state(7, 10), state(3, 10)])
+    assert not comparison.match(state(5, 10), state(7, 10)).differences
+    assert comparison.match(state(5, 20), state(7, 10)).differences
 
 
 def test_a_number_that_survives_the_reset_is_not_masked_away_but_an_id_is():
@@ -214,6 +256,12 @@ def test_two_deletes_may_both_succeed_but_two_uses_of_a_voucher_may_not():
     assert race(gone, gone, serial, [ok(), ok()], gone).name == "serial:redeem+redeem:replies"
 
 
+def test_two_removals_may_both_set_a_flag_but_not_both_take_the_last_item():
+    for column in ("active", "stock"):
+        end, serial = [changed("items", column, 1, 0)], (ok(), Reply(Answer.REFUSAL, "409"))
+        assert bool(race(end, end, serial, [ok(), ok()], end, "remove")) == (column == "stock")
+
+
 def test_a_request_may_lose_a_race_if_it_says_so_and_leaves_nothing():
     once, twice, serial = [ORDER], [ORDER, ORDER], (ok(), ok())
     for lost in (Reply(Answer.ERROR, "500"), Reply(Answer.REFUSAL, "409"), ok("busy")):
@@ -238,6 +286,53 @@ def test_a_refusal_after_the_work_is_excused_only_if_the_session_was_hit():
 
     assert not judge("UPDATE django_session")
     assert judge("COMMIT of INSERT orders -> ok").rule is Rule.REFUSED
+
+
+def test_a_refund_is_a_finding_if_the_work_stays_and_no_second_charge_was_made():
+    def judge(more, target="db"):
+        bench = bench_of([ORDER, CHARGE], [ORDER, CHARGE] * 2, (ok(), ok()), [ORDER, CHARGE, *more])
+        expected = Expected(bench, Case((Action("order", print),)), {})
+        return UnderFault(bench, expected, Point("lose-reply", "api", target, "x")).judge(
+            ok(), may_repeat=False
+        )
+
+    refund = call("POST /refunds")
+    assert judge([refund]).tables == ["bank:calls"] and judge([new("refunds")]).tables == ["refunds"]
+    assert not judge([refund, CHARGE]) and not judge([call("POST /alerts")]) and not judge([refund], "bank")
+
+
+def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
+    def judge(half):
+        once, state = [ORDER, LEDGER], [HOLD, *half]
+        bench = bench_of(once, once * 2, (ok(), ok()), state)
+        bench.read, bench.calls = lambda: tuple(state), list
+        bench.stores = SimpleNamespace(expire=lambda tables: state.remove(HOLD))
+        bench.perform = lambda _: (
+            Reply(Answer.REFUSAL, "409") if HOLD in state else state.extend(once) or ok()
+        )
+        expected = Expected(bench, Case((Action("order", print),)), {})
+        under_fault = UnderFault(bench, expected, Point("crash", "api", "db", "x"))
+        return under_fault.judge(Reply(Answer.ERROR, "500"), may_repeat=False)
+
+    assert not judge([]) and judge([ORDER]).tables == ["orders"]
+
+
+def test_a_reset_writes_through_no_link(tmp_path):
+    ours, theirs = tmp_path / "ours", tmp_path / "theirs"
+    for it in (ours / "sub", theirs):
+        it.mkdir(parents=True)
+        (it / "jar").write_text(it.name)
+    folder, jar = Folder(ours), ours / "sub" / "jar"
+    jar.unlink()
+    jar.symlink_to(theirs / "jar")
+    folder.restore({})
+    assert jar.read_text() == "sub"
+    jar.unlink()
+    jar.parent.rmdir()
+    jar.parent.symlink_to(theirs)
+    with pytest.raises(StoreError, match="link"):
+        folder.restore({})
+    assert (theirs / "jar").read_text() == "theirs"
 
 
 def test_an_action_that_fails_without_faults_is_not_judged():
