@@ -62,6 +62,7 @@ def explore_file(
         system, options = file.compose or roles.system(file, url), {"allow_gaps": file.allow_gaps, **options}
         for name, value in guard.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
+        options["folder"] = None if file.compose else file.here  # a Compose file's folders are copied
         return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options).exit_code
 
 

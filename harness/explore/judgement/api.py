@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import re
+import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 from typing import Literal
 
 from crosswind.checkers.verdict import Validity
@@ -27,6 +29,7 @@ from crosswind.harness.explore.ending import reporting, search_within
 from crosswind.harness.explore.jobs import Jobs, count_jobs
 from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.learning import NotJudged
+from crosswind.harness.explore.judgement.own_files import written_since
 from crosswind.harness.explore.judgement.runner import CaseRunner
 from crosswind.harness.explore.judgement.searches import CaseProgress, FaultSearch, RaceSearch
 from crosswind.harness.explore.points import ALL, Selection, fault_names
@@ -80,11 +83,13 @@ def explore_cases(
     time_limit_s: float | None = None,
     jobs: int | Literal["auto"] = 1,
     prints_summary: bool = True,
+    folder: Path | None = None,
 ) -> Judgement:
     """Explore each case, print the summary, and return the result. Raises PlanError and ClusterError.
 
     cases:   or a function that records them on the running cluster, and enters what it leaves out in the account
     faults:  by default all, but for those that probably repeat others. With "race" alone, only races are explored
+    folder:  the user's own, in which the programs run
     command: returns the shell line that explores one case again. The other arguments are those of `explore`
     """
     trial, limits = os.environ.get(TRIAL_VARIABLE, ""), limits_of(fail_fast, time_limit_s)
@@ -111,7 +116,7 @@ def explore_cases(
     pairs_s = (budget_s or 300.0) if depth == 2 else None
     search = _Search(
         runner, Jobs(runner), result, limits, selection, lambda it: hide(command(it)), faults is None,
-        switches, budget_s or 60.0, pairs_s,
+        switches, budget_s or 60.0, pairs_s, folder,
     )  # fmt: skip
     why_one = (
         "a recording fits only the cluster on which it was made"
@@ -172,6 +177,7 @@ class _Search:
     switches: int
     budget_s: float
     pairs_s: float | None
+    folder: Path | None
 
     def run(self, cases: Sequence[Case] | Recorder, sizes: Sequence[int], job_count: int) -> None:
         runner, result = self.runner, self.result
@@ -218,7 +224,12 @@ class _Search:
             runner.ensure_cluster()
             whole.cases.append(entry)
             try:
+                began_s = time.time()
                 expected = runner.expected
+                if self.folder and (files := written_since(self.folder, began_s)):
+                    said = f"files of yours that are neither judged nor reset: {', '.join(files[:3])}"
+                    progress.say(f"{case.name} writes {said}")
+                    whole.account.leave_out(BLIND_SPOTS, case.name, f"it writes {said}")
                 entry.changes = expected.changes
                 try:
                     if is_race:

@@ -110,7 +110,9 @@ def _value(table: str, path: str, leaf: Leaf) -> str:
     if path == "key" and ":" in table:  # of Redis. The table's name is this key without its secret parts
         return HIDDEN if _SECRET_TABLE.search(table) else shorten(without_tokens(leaf, HIDDEN))
     if not TIME.fullmatch(leaf) and leaf not in ("", "true", "false"):
-        if _SECRET.search(path) or (_SECRET_TABLE.search(table) and not _PLAIN.fullmatch(leaf)):
+        # The name of a key of Redis says what the name of a column does.
+        is_named = _SECRET.search(path) or (path == "string" and _SECRET.search(table.partition(":")[2]))
+        if is_named or (_SECRET_TABLE.search(table) and not _PLAIN.fullmatch(leaf)):
             return HIDDEN
         leaf = without_tokens(_PASSWORD_HASH.sub(HIDDEN, hide(leaf[:10_000])), HIDDEN)
     return shorten(leaf, _MOST_CHARACTERS) or '""'

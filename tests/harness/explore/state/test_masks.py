@@ -98,6 +98,7 @@ def test_a_touch_only_renews_times():
         ("django_session", "data", "hunter2"),
         ("web_sessions", "id", "hunter2"),
         ("cache:sess:#", "key", "sess:hunter2"),
+        ("cache:reset_code:#", "string", "hunter2"),
     ],
 )
 def test_secrets_are_hidden(table, column, value):
