@@ -21,6 +21,8 @@ from crosswind.clusters.process.vdso import Read, WallClock, image
 
 # How often we look for new processes.
 FOLLOW_S = 0.2
+# A node may recover within that time. So we look more often while it is down, and for so long afterwards.
+EAGER_S, STARTS_S = 0.005, 0.5
 REMEDIES = {
     errno.EIO: "start Linux with proc_mem.force_override=always",
     errno.EACCES: "run the node as the user who runs Crosswind, and set `sysctl kernel.yama.ptrace_scope=1`",
@@ -116,8 +118,11 @@ class WallClocks:
         return [f"{name} has a wrong clock" for name in self._wrong]
 
     async def _follow(self, name: str, wrong: Wrong) -> None:
+        eager_until_s = 0.0
         while True:
-            await asyncio.sleep(FOLLOW_S)
+            if not self._processes.pids(name):
+                eager_until_s = time.monotonic() + STARTS_S
+            await asyncio.sleep(EAGER_S if time.monotonic() < eager_until_s else FOLLOW_S)
             with suppress(ClusterError):  # the facts show which processes have read the wrong clock
                 await self._spread(name, wrong)
 

@@ -22,7 +22,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.process import vdso
+from crosswind.clusters.process import vdso, wall_clocks
 from crosswind.clusters.process.processes import Processes, process_state
 from crosswind.clusters.process.wall_clocks import WallClocks, check
 
@@ -268,6 +268,24 @@ def test_a_node_may_end_and_start_again_meanwhile(tmp_path: Path) -> None:
             await clocks.unskew("node")
             assert clocks.still_wrong() == []
 
+    asyncio.run(play())
+
+
+@pytest.mark.slow
+def test_a_node_that_is_down_is_watched_closely_for_its_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def play() -> None:
+        async with node(tmp_path, *PYTHON, SHOW) as (processes, clocks):
+            await processes.kill(["node"])
+            await clocks.skew("node", 5000, 0)
+            await asyncio.sleep(0)  # it sees that the node is down
+            processes.spawn("node", [*PYTHON, SHOW], os.environ, tmp_path)
+            await until_ahead(tmp_path, 5000)
+            await clocks.unskew("node")
+
+    monkeypatch.setattr(wall_clocks, "FOLLOW_S", 3600)
+    monkeypatch.setattr(wall_clocks, "STARTS_S", 3600)
     asyncio.run(play())
 
 
