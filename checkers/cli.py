@@ -75,8 +75,12 @@ def _escaped(error: UnicodeError) -> tuple[str | bytes, int]:
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """The result for one file. operations: invocations of clients. verdict None: bad input, for `reason`.
-    A verdict with a `reason`: the memory limit ended the work."""
+    """The result of judging one file.
+
+    operations: the number of invocations by clients
+    verdict:    None if the input was bad
+    reason:     why the input was bad. If there is a verdict too, the memory limit ended the work
+    """
 
     path: Path
     seconds: float
@@ -308,7 +312,7 @@ def _invocations(history: History) -> int:
 
 @contextmanager
 def _seldom_collected() -> Iterator[None]:
-    """Let the garbage collector run seldom. A history has millions of objects, and no cycles."""
+    """Run the garbage collector less often, since a history has millions of objects and no reference cycles."""
     before = gc.get_threshold()
     gc.set_threshold(2_000_000)
     try:

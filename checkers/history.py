@@ -136,7 +136,10 @@ class History:
         return self.ops.column(name) if isinstance(self.ops, Table) else map(attrgetter(name), self.ops)
 
     def where(self, name: str, wanted: Callable[[Any], object]) -> Iterator[Op]:
-        """Yield the operations whose field is wanted. It must be hashable; each distinct one is asked about once."""
+        """Yield the operations whose field `name` satisfies `wanted`.
+
+        The field's values must be hashable, since `wanted` is called once for each distinct value.
+        """
         found = {*filter(wanted, self.distinct(name))}
         rows = compress(range(len(self.ops)), map(found.__contains__, self.column(name)))
         return map(self.ops.__getitem__, rows if found else ())
@@ -151,7 +154,7 @@ class History:
 
     @cached_property
     def paired(self) -> Sequence[Call]:
-        """Return all that `calls` yields."""
+        """Return the calls that `calls` yields, as a sequence."""
         if isinstance(self.ops, Table) and (calls := Calls.paired(self.ops)) is not None:
             return calls
         return _pair([op for op in self.ops if op.process != NEMESIS])

@@ -245,7 +245,7 @@ def _judged(judged: Judge, history: History, request: Request) -> Verdict:
 
 
 def _if_unrecorded(judged: Judge, history: History, verdict: Verdict) -> Verdict:
-    """Return a vacuous verdict that says so if values were not recorded; else the verdict as it is."""
+    """Return the verdict, or a vacuous one that explains it if the history's values were not recorded."""
     if not judged.needs_values or "ok" not in history.distinct("type"):
         return verdict
     # Where no operation takes an argument, nil can be a true answer: nothing was there.
@@ -268,8 +268,7 @@ _MOST_TRIED = 100
 
 
 def _is_wrong_with_any(judged: Judge, history: History, crashed: Sequence[Call], request: Request) -> bool:
-    """Return whether the verdict is no with whatever arguments the crashed calls had. Where there are too many to
-    try, that is not known."""
+    """Return whether the verdict is no for all possible arguments of the crashed calls; False if too many to try."""
     seen = {identity(value): value for call in history.calls() for value in _parts(call.completion)}
     values = [*seen.values(), "a value that was never seen"]
     if judged.name not in _OF_VALUES or len(values) ** len(crashed) > _MOST_TRIED:
@@ -297,8 +296,11 @@ def _invoked_with(op: Op, argument: Any) -> Op:
 
 
 def _other_readings(judged: Judge, history: History, request: Request, verdict: Verdict) -> Iterator[str]:
-    """Yield what may make a history look wrong that is not: a timeout recorded as a failure, or else another
-    initial state, unless the verdict asks for it already."""
+    """Yield a hint if a mistake in the input may explain the violation.
+
+    The first candidate is a timeout that was recorded as a failure. The second is a different initial state,
+    unless the verdict already suggests --initial.
+    """
     likely = with_timeouts_open(history)
     if likely is not None and (other := judged.judge(likely[0], request).valid) is not Validity.NO:
         first, *others = likely[1]
@@ -473,8 +475,7 @@ _FEW_WARNINGS = 5
 
 
 def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
-    """Return the verdict on independent objects. Those that show nothing count only if no other object
-    does."""
+    """Combine the verdicts on independent objects. Vacuous ones count only if all of them are vacuous."""
     found = [(key, verdict) for key, verdict in verdicts if verdict.valid is not Validity.VACUOUS]
     valid = worst(verdict for _, verdict in found) if found else Validity.VACUOUS
     deciding = [(key, verdict) for key, verdict in verdicts if verdict.valid is valid]
@@ -498,7 +499,7 @@ def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
 
 
 def _of_classic(classic: Classic) -> Judge:
-    """Its own verdict says whether anything was observed."""
+    """Wrap a classic checker as a Judge. `observes` is always true, since the checker detects vacuity itself."""
     return Judge(
         classic.name,
         classic.summary,

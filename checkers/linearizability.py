@@ -262,8 +262,10 @@ def _showed_at(one: _Judged, limits: Limits) -> float:
 def _anomaly(
     message: str, kind: str, core: Sequence[Operation], refused: Call | None, calls: Calls
 ) -> Anomaly:
-    """Return an anomaly at the time when the last operation was invoked that its message names: the others may only
-    show that what came later does not explain it."""
+    """Return an anomaly, dated at the last invocation among the operations that its message names.
+
+    The core's other operations may only show that nothing later explains the violation.
+    """
     indices = [operation.index for operation in core]
     named = {*map(int, re.findall(r"#(\d{1,15})\b", message))}.intersection(indices)
     time_ns = max((call.invoke.time_ns for call in calls.named(named or {*indices}).values()), default=None)

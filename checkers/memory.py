@@ -55,11 +55,14 @@ class _Guard:
             signal.signal(signal.SIGVTALRM, before)
 
     def room_bytes(self) -> float:
-        """Return how much was left at the last look; infinity without a limit."""
+        """Return how many bytes were left at the last measurement; infinity without a limit."""
         return self._ceiling - self._resident
 
     def expect_room(self, wanted_bytes: int) -> None:
-        """Raise MemoryLimit unless so much is left. Call it before one large allocation, which no timer interrupts."""
+        """Raise MemoryLimit unless `wanted_bytes` are left.
+
+        Call it before a single large allocation, which the timer cannot interrupt.
+        """
         if self._ceiling == math.inf:
             return
         self._resident = _resident_bytes()

@@ -8,7 +8,7 @@ _Json = dict[str, Any]
 
 
 class Deletes(TypedDict):
-    """Whether a workload deleted. It did, unless there is a reason why not."""
+    """A record of whether a workload used the client's delete method. It did, unless `why_not` gives a reason."""
 
     method: str  # of the client
     why_not: NotRequired[str]

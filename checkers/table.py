@@ -76,7 +76,7 @@ class Calls(Sequence[Call]):
 
     @classmethod
     def of(cls, calls: Sequence[Call]) -> Calls:
-        """Return any calls in this form."""
+        """Convert a sequence of calls to a Calls, unless it is one already."""
         if isinstance(calls, Calls):
             return calls
         ops = [call.invoke for call in calls]

@@ -92,12 +92,12 @@ class Verdict:
 
     @property
     def name(self) -> str:
-        """The checker, as reports name it: after its workload, if several share the run."""
+        """Return the checker's name for reports, prefixed with its workload if several share the run."""
         return f"{self.workload}/{self.checker}" if self.workload else self.checker
 
     @property
     def named_warnings(self) -> list[str]:
-        """The warnings, each after its workload if several share the run."""
+        """Return the warnings, each prefixed with the workload if several share the run."""
         return [f"{self.workload}: {warning}" if self.workload else warning for warning in self.warnings]
 
     def __post_init__(self) -> None:

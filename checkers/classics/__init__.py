@@ -21,14 +21,14 @@ from crosswind.checkers.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Classic:
-    """A judge, and what its histories hold.
+    """One of the classic checkers, and the operations that its histories hold.
 
     judge:    (history, **options) -> Verdict; raises HistoryError where the history is not of its kind
     commands: the operations whose value is an argument, which some clients record in the completion only
-    answers:  all others; empty: the judge looks at the values instead of the names
-    options:  those it takes, of judging.OPTIONS; all have a default
+    answers:  all other operations; if empty, the judge looks at the values instead of the names
+    options:  the names in judging.OPTIONS that it takes; all have a default
     returns:  the operations that carry an answer, each with what the result of a client's method means
-    others:   what it means of any other operation
+    others:   what that result means for any other operation
     """
 
     name: str

@@ -81,7 +81,7 @@ def bank(
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """balances: by the account's name as a text, as in JSON."""
+    """A read of the bank. `balances` is keyed by the account's name as a string, as in JSON."""
 
     invoke: Op
     balances: dict[str, Sum | None]
@@ -107,7 +107,10 @@ class _Read:
 
 @dataclass(frozen=True, slots=True)
 class _Books:
-    """source: the read that total was learned from; None if total was given, or no read is complete."""
+    """The total and the accounts that every read must show.
+
+    source: the read that the total was learned from; None if the total was given, or no read is complete
+    """
 
     total: Sum | None
     accounts: frozenset[str]
@@ -124,7 +127,7 @@ def _amount(op: Op, balance: Any) -> Sum | None:
 
 
 def _exact(value: Sum | float) -> Sum:
-    """Return a number that adds up as it is written: 0.1 and 0.2 are 0.3."""
+    """Convert a float to an exact fraction, so that 0.1 and 0.2 add up to exactly 0.3."""
     return value if isinstance(value, int) else Fraction(str(value))
 
 

@@ -36,18 +36,20 @@ def is_recorded(history: History, read: Op) -> bool:
 
 
 def named(op: Op) -> str:
-    """Return a name such as "add #12", by the index of its invocation. What is below 0 stands for the
-    object's initial state (beginnings.begun)."""
+    """Return a name such as "add #12", with the index of the invocation.
+
+    An operation with a negative index stands for the object's initial state (beginnings.begun).
+    """
     return f"{op.f} #{op.index}" if op.index >= 0 else "the initial state"
 
 
 def place(op: Op) -> str:
-    """Return such as " (#13)", by the index of a completion; nothing for the initial state."""
+    """Return a completion's index for a message, such as " (#13)"; "" for the initial state."""
     return f" (#{op.index})" if op.index >= 0 else ""
 
 
 def failure(refused: Op) -> str:
-    """Return such as " (timeout), #13": the error of an operation that failed, and its place."""
+    """Return the error and the index of a failed operation for a message, such as " (timeout), #13"."""
     return (f" ({refused.error})" if refused.error else "") + f", #{refused.index}"
 
 

@@ -20,7 +20,10 @@ _FEW = 8
 
 
 def counter_bounds(history: History) -> Verdict:
-    """Raises HistoryError for an add or a read of anything but a whole number."""
+    """Judge whether each read is within its bounds.
+
+    Raises HistoryError for an add or a read of anything but a whole number.
+    """
     calls = list(history.calls())
     reads = _bounded_reads(history, calls)
     adds = [call for call in calls if call.invoke.f != "read" and call.type != "fail"]
@@ -58,7 +61,7 @@ class _Read:
     high: int
 
     def anomaly(self, adds: Sequence[Call]) -> Anomaly:
-        """Return what is wrong, with the additions that had started by then if they are few."""
+        """Return the anomaly of a read that is out of bounds. It lists the additions started by then, if few."""
         if self.value < self.low:
             bound, kind = f"at least {self.low} must have been counted", "below-bounds"
         else:

@@ -20,11 +20,12 @@ OUTCOMES: tuple[OpType, ...] = ("ok", "fail", "info")
 
 @dataclass(frozen=True, slots=True)
 class Latency:
-    """The operations of one function with one outcome.
+    """The count and the latencies of the operations that have one function and one outcome.
 
     during: a fault such as "partition (step 3)", for operations that started during it; None: the whole run
-    per_s:  None if all of them have the same time p50_ms … max_ms: of the operations that returned, None if
-    none did. An info's latency is how long its client waited
+    per_s:  operations per second; None if all of them have the same time
+    p50_ms … max_ms: latencies of the operations that returned; None if none did. The latency of an info is
+            how long its client waited
     """
 
     f: str

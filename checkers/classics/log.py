@@ -53,9 +53,11 @@ _RECORDS = ("send", "poll", "txn")
 
 
 def log(history: History, *, at_least_once: bool = False, competing_consumers: bool = False) -> Verdict:
-    """at_least_once: whether a record may be stored twice and polls may go back, as after a retry or a
-    rebalance. competing_consumers: whether the members of a group get single records, and not whole logs.
-    Raises HistoryError for operations that are none of the above."""
+    """Judge a history of sends and polls. Raises HistoryError for an operation that this module does not describe.
+
+    at_least_once:       whether a record may be stored twice and polls may go back, as after a retry or a rebalance
+    competing_consumers: whether the members of a group get single records, and not whole logs
+    """
     logs: dict[str, _Log] = {}
     anomalies: list[Anomaly] = []
     delivery = "at-least-once" if at_least_once else history.facts.get("delivery")
@@ -220,8 +222,7 @@ class _Log:
                 yield self._anomaly("lost", message, self.sent[name], later, poll)
 
     def passed(self) -> Callable[[int], bool]:
-        """Return a function that tells whether a process polled what is before an offset, and next what is
-        after it."""
+        """Return a function that tells whether consecutive records in a process' polls jumped over an offset."""
         gaps = sorted((last, following) for last, following, *_ in self.gaps)
         furthest = [-1, *accumulate((following for _, following in gaps), max)]
         return lambda offset: furthest[bisect_left(gaps, (offset, -1))] > offset
@@ -364,7 +365,7 @@ def _read_polls(
 
 
 def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
-    """Yield the records that committed transactions polled, where one committed transaction alone sent them."""
+    """Yield each record that a committed transaction polled, if it was sent only once and is certainly stored."""
     calls = {call.invoke.index: call for call in history.calls()}
     senders = {
         (key, name): calls[one.sent[name].index]
@@ -403,7 +404,7 @@ def _outcome(call: Call, logs: dict[str, _Log]) -> str:
 
 
 def _answered(call: Call) -> list[tuple[Any, list[tuple[int, Any]]]] | None:
-    """Return each key with its records, of all polls of a call; None if it crashed and has not recorded them."""
+    """Return the (key, records) pairs of all polls in a call; None if the call crashed without recording them."""
     if call.type == "ok":
         return [answer for poll in _polls(call) for answer in poll]
     if not _was_to_poll(call):

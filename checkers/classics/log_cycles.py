@@ -24,7 +24,7 @@ _STEPS = 20
 
 
 class Polled(NamedTuple):
-    """A record that one committed transaction sent, and one polled."""
+    """A record, with the committed transaction that sent it and the one that polled it."""
 
     sender: Call
     poller: Call

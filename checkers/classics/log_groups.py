@@ -34,9 +34,13 @@ Answers = Sequence[tuple[Any, Sequence[tuple[int, Any]]]]  # each key with its o
 
 @dataclass(slots=True)
 class _Group:
-    """got: {key: {offset: the calls that got it}}. maybe: {key: the offsets that crashed calls got}
-    values: {key: the records of either kind}. blind: crashed polls without an answer
-    keys: the logs to which members have subscribed, as far as they say
+    """The records that the members of one consumer group received.
+
+    got:    {key: {offset: the calls that received it}}
+    maybe:  {key: the offsets that crashed calls received}
+    values: {key: the records in `got` or `maybe`}
+    blind:  the crashed polls whose answer is not recorded
+    keys:   the logs to which members have subscribed, as far as the history says
     """
 
     got: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))
@@ -47,9 +51,10 @@ class _Group:
 
 
 class Groups:
-    """The groups of one history. delivery: what the system promises, if it says so
+    """The consumer groups of one history.
 
-    compete: whether members compete for single records
+    delivery: the guarantee that the system states, if any
+    compete:  whether members compete for single records
     """
 
     def __init__(self, delivery: str | None, *, compete: bool = False) -> None:
@@ -75,7 +80,11 @@ class Groups:
         return self._members.get(process)
 
     def polled(self, name: str, call: Call, answers: Answers | None, *, is_certain: bool) -> None:
-        """Note what a member's operation polled; None if that is not known. is_certain: it has committed"""
+        """Record what a member's operation polled.
+
+        answers:    None if it is not known what the operation polled
+        is_certain: whether the operation has committed
+        """
         group = self._groups[name]
         if answers is None:
             group.blind.append(call)

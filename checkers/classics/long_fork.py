@@ -81,7 +81,11 @@ def long_fork(history: History) -> Verdict:
 
 @dataclass(frozen=True, slots=True)
 class _Read:
-    """keys: by identity, as they are in the history;  seen: the values of the keys that had been written."""
+    """A read of one group of keys.
+
+    keys: {identity of a key: the key as the history has it}
+    seen: the values of the keys that had been written
+    """
 
     op: Op
     keys: dict[Hashable, Any]

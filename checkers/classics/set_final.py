@@ -20,7 +20,7 @@ NAME = "set-final"
 
 
 def set_final(history: History) -> Verdict:
-    """Judge the final reads. Raises HistoryError for a read of no list."""
+    """Judge the final reads. Raises HistoryError for a read that did not return a list."""
     calls = list(history.calls())
     gone = removed(calls)
     asked = added(calls, gone)

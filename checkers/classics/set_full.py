@@ -36,7 +36,7 @@ _NAMED = 20
 
 
 def set_full(history: History, *, linearizable: bool = False) -> Verdict:
-    """Raises HistoryError for a read of no list."""
+    """Judge every element by all reads. Raises HistoryError for a read that did not return a list."""
     calls = list(history.calls())
     gone = removed(calls)
     asked = added(calls, gone)
@@ -108,11 +108,13 @@ class _Read:
 
 @dataclass(frozen=True, slots=True)
 class _Life:
-    """known: the completion that first proved it there
+    """The outcome of one element, and the operations that decided it.
+
+    known:  the first completion that proved that the element was in the set
     shown:  the last read to start of those that show it
-    missed: a read that started after it was known and lacks it. Of a stable element the last one; of a lost
-            element the first one after `shown`, or else a final read
-    latency_ns: from known to the last read that did not show it; of a lost element, to the last that did
+    missed: a read that started after it was known and lacks it. For a stable element, the last such read; for a
+            lost element, the first one after `shown`, or else a final read
+    latency_ns: the time from `known` to the last read that lacks it; for a lost element, to the last that shows it
     """
 
     element: Added

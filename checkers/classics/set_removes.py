@@ -23,7 +23,10 @@ _Read = tuple[Op, Op]
 
 
 class Removed(NamedTuple):
-    """judged: how many acknowledged removes came before the last read, which could have shown their elements"""
+    """The result of judging the removed elements.
+
+    judged: how many acknowledged removes came before the last read, which could have shown their elements
+    """
 
     anomalies: list[Anomaly]
     judged: int

@@ -45,8 +45,10 @@ def removed(calls: Iterable[Call]) -> frozenset[Hashable]:
 
 
 def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Added]:
-    """Return every element that was to be added, by identity, but for those of `gone`. Calls are in order of
-    invocation."""
+    """Return every element that a client tried to add, by identity, except those in `gone`.
+
+    The calls must be in order of invocation.
+    """
     found: dict[Hashable, Added] = {}
     for call in calls:
         value = call.invoke.value
@@ -65,8 +67,7 @@ def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Ad
 
 
 def unexpected(value: Any, element: Added | None, read: Op, done: Op) -> Anomaly | None:
-    """Return what is wrong with the read showing this element; None where an add may have brought it
-    there."""
+    """Return an anomaly if a read shows an element that no add can have put there by then; otherwise None."""
     if element is None or (element.invoke is None and element.refused is None):
         why, by = "which no operation added", None
     elif element.invoke is None:

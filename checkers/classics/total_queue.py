@@ -46,10 +46,13 @@ _STATE_DELIVERY = (
 
 
 def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool = False) -> Verdict:
-    """at_least_once: whether an element may be delivered more than once; without auto_ack, no loss is excused
+    """Judge whether each element came out of the queue as often as it went in.
+
+    at_least_once: whether an element may be delivered more than once; without auto_ack, no loss is excused
     auto_ack: whether a dequeue that crashed may have taken an element for good
 
-    An acknowledged dequeue of nil found the queue empty. Raises HistoryError for a drain of no list."""
+    An acknowledged dequeue of nil found the queue empty. Raises HistoryError for a drain that did not return a list.
+    """
     calls = list(history.calls())
     found = _elements(calls)
     empties = _Empties(calls)
@@ -114,10 +117,12 @@ def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool
 
 @dataclass(slots=True)
 class _Element:
-    """asked: enqueues of it that did not fail, in order
-    refused: the completion of one that failed
-    acknowledged: completions of those that succeeded
-    taken: dequeues and drains of it, invocation and completion, in order of completion
+    """One value, and the operations that enqueued and dequeued it.
+
+    asked:        the enqueues that did not fail, in order
+    refused:      the completion of an enqueue that failed
+    acknowledged: the completions of the enqueues that succeeded
+    taken:        the invocation and completion of each dequeue or drain that returned it, in order of completion
     """
 
     value: Any
@@ -127,7 +132,7 @@ class _Element:
     taken: list[tuple[Op, Op]] = field(default_factory=list)
 
     def due(self, emptied: Op | None) -> int:
-        """Return how often it had gone in when a dequeue began that found nothing left."""
+        """Count the enqueues that were acknowledged before `emptied`, a dequeue that left nothing, began."""
         return 0 if emptied is None else sum(precedes(done, emptied) for done in self.acknowledged)
 
     @property
@@ -201,8 +206,10 @@ class _Empties:
 def _missing_too_early(
     found: dict[Hashable, _Element], lost: dict[Hashable, int], takers: Sequence[Op], empties: _Empties
 ) -> str | None:
-    """Return which element was missing before a crashed dequeue could take it. That is no proof of a loss, since
-    elements may be late; and it means nothing in a queue whose other elements were late."""
+    """Describe an element that was missing before any crashed dequeue could have taken it, or return None.
+
+    That does not prove a loss, since elements may be late. So the result is also None if other elements were late.
+    """
     gone: list[tuple[Op, Any]] = []
     for key, element in found.items():
         empty = empties.after(max(element.acknowledged, key=order)) if element.acknowledged else None

@@ -41,7 +41,7 @@ CATCH_UP, REPLAY = "catch-up", "replay"
 
 @dataclass(frozen=True, slots=True)
 class _Event:
-    """An event, and the call that first told of it."""
+    """An event, and the first call that reported it."""
 
     position: int
     element: Any
@@ -143,7 +143,7 @@ class _Log:
 
 
 def _against_real_time(log: _Log) -> Iterator[Anomaly]:
-    """Yield events that were put before one which was known before their publish began."""
+    """Yield an anomaly for each event whose position is below that of an event known before its publish began."""
     earliest: _Event | None = None  # of those at higher positions
     for position in reversed(log.positions):
         event = log.events[position]
@@ -183,7 +183,7 @@ def _skipped(log: _Log, call: Call, batch: dict[str, Any]) -> list[Anomaly]:
 
 
 def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Iterator[Anomaly | str]:
-    """Yield an anomaly for each silence before a known event, or the reason why it proves nothing."""
+    """Yield an anomaly for each time a watcher waited in vain for a known event, or a sentence if that is no proof."""
     for at, batch in enumerate(batches):
         if "silent_s" not in batch:
             continue

@@ -51,7 +51,10 @@ def write_columns(folder: Path, ops: Sequence[Op]) -> None:
 
 
 class ColumnWriter:
-    """Writes columns piece by piece. functions, nodes: how the dictionaries begin"""
+    """A writer that appends operations to column files, one batch at a time.
+
+    functions, nodes: the first entries of the dictionaries for `f` and `node`
+    """
 
     def __init__(self, folder: Path, functions: Sequence[str] = (), nodes: Sequence[str] = ()) -> None:
         self._folder, self._count = folder, 0
@@ -102,7 +105,7 @@ class ColumnWriter:
         return [numbers[value] for value in values]
 
     def _append(self, name: str, data: bytes) -> int:
-        """Add to a file, and return its size before."""
+        """Append the data to a file, and return the offset at which it starts."""
         with (self._folder / name).open("ab") as file:
             start = file.tell()
             file.write(data)
@@ -121,7 +124,7 @@ class Texts:
 
     @cached_property
     def blob(self) -> Numbers:
-        """The bytes, mapped into memory. Raises HistoryError if their number does not match the offsets."""
+        """Return the bytes, mapped into memory. Raises HistoryError if their number does not match the offsets."""
         size = _size(self.path)
         ends = self.offsets
         if ends[0] != 0 or ends[-1] != size or not bool(np.all(ends[1:] >= ends[:-1])):

@@ -200,7 +200,7 @@ class _Operations:
     """
 
     def __init__(self, maps: Columns, locate: Callable[[int], str], *, timed: bool) -> None:
-        """timed: whether an operation must not end before it began."""
+        """Separate the clients' operations from the nemesis'. With `timed`, none may end before it began."""
         self._locate = locate
         self._names = maps[0]
         position: Sequence[int] = range(len(self._names))
@@ -237,8 +237,10 @@ class _Operations:
         return HistoryError(f"{self.place(at)}: {complaint}")
 
     def pair(self) -> None:
-        """Number the processes, and add to completions what only their invocations have. Raises HistoryError
-        for a process that has not one operation at a time."""
+        """Pair invocations with completions, number the processes, and copy missing fields to the completions.
+
+        Raises HistoryError if a process does not run exactly one operation at a time.
+        """
         pending: dict[Any, int] = {}
         numbers: dict[Any, int] = {}
         retired: set[Any] = set()
@@ -306,7 +308,7 @@ class _Operations:
         return sorted(marked)
 
     def _invoke(self, at: int, before: int | None) -> None:
-        """Read an unusual invocation. Raises ValueError."""
+        """Fill in an invocation's missing `f` or value. Raises ValueError if its process has an open operation."""
         if before is not None:
             raise ValueError(
                 f"process {shown(self._names[at])} invoked {self.f[at]} while its {self.f[before]} was still open;"
@@ -317,7 +319,7 @@ class _Operations:
             self.value[at] = None
 
     def _complete(self, at: int, began: int | None) -> None:
-        """Read an unusual completion. Raises ValueError."""
+        """Fill in a completion's missing `f` or value. Raises ValueError if it does not match its invocation."""
         name, kind, f, value = self._names[at], self.type[at], self.f[at], self.value[at]
         if kind not in TYPES:
             raise ValueError(f"type {shown(kind)}; expected {', '.join(TYPES)}")
@@ -376,7 +378,7 @@ class _Timeline:
             self._facts["final_reads"] = {"ops": marked}
 
     def history(self, order: Order | None) -> History:
-        """Raises HistoryError where the order cannot be told."""
+        """Return the history in the requested order. Raises HistoryError if that order cannot be determined."""
         if order == "time":
             return self._by_time()
         history = self._arranged(None)
@@ -455,7 +457,7 @@ class _Timeline:
 
 
 def _growing(times: Sequence[int]) -> Sequence[int]:
-    """Return times that grow from each operation to the next: a nanosecond apart where they do not."""
+    """Make the times strictly increasing. A time that does not increase becomes the previous one plus 1 ns."""
     grown: MutableSequence[int] = array("q") if isinstance(times, array) else []
     last = -1
     for time in times:
@@ -465,8 +467,10 @@ def _growing(times: Sequence[int]) -> Sequence[int]:
 
 
 def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> bool:
-    """Return whether, in the order of times, other operations had ended before some operation began than in
-    the order of the lines. Only that can change a verdict."""
+    """Return whether sorting by time changes which operations had completed before some invocation.
+
+    Only such a difference from the order of the lines can change a verdict.
+    """
     place, ended_before, ended = [0] * len(types), [0] * len(types), 0
     for at in sorted(range(len(types)), key=times.__getitem__):
         place[at], ended_before[at] = ended, ended

@@ -21,7 +21,7 @@ _COLON = re.compile(rb'"(?::|\\u003[aA])[arw\\]')
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    """A usual line."""
+    """The schema of an op map that has only the common fields, which msgspec decodes directly."""
 
     process: _Number | str
     type: OpType
@@ -41,12 +41,15 @@ _UNCUT_BYTES = 1 << 22
 
 
 def json_op_maps(piece: bytes) -> Columns:
-    """Return the op maps of whole lines. Raises ValueError if only the whole file tells what they mean."""
+    """Return the op maps in a piece of complete lines. Raises ValueError if the file must be parsed as a whole."""
     return _op_maps([*filter(bytes.strip, piece.split(b"\n"))])
 
 
 def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
-    """Yield the op maps of an array, from pieces that are cut anywhere. Raises ValueError likewise."""
+    """Yield the op maps of a JSON array, from pieces that may be cut anywhere.
+
+    Raises ValueError if the file must be parsed as a whole.
+    """
     text = b""
     for piece in pieces:
         text += piece

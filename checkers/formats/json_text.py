@@ -31,7 +31,7 @@ def content(path: Path) -> bytes:
 
 
 def loads(text: bytes) -> Any:
-    """Read one JSON value as Python writes it: numbers and texts may be any. Raises ValueError."""
+    """Parse one JSON value with Python's parser, which accepts any number and any string. Raises ValueError."""
     try:
         return json.loads(text)
     except RecursionError:
@@ -102,8 +102,7 @@ def parse_file(text: str, path: Path | str) -> Any:
 
 
 def expect_shallow(values: Iterable[Any]) -> None:
-    """Raises ValueError if a value is nested more than MAX_DEPTH deep. Checks all values together, level by
-    level."""
+    """Raise ValueError if a value is nested more than MAX_DEPTH deep. All values are checked together, by level."""
     level = values if isinstance(values, list) else list(values)
     for _ in range(MAX_DEPTH + 1):
         types = {*map(type, level)}

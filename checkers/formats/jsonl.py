@@ -26,7 +26,7 @@ _REQUIRED = frozenset(FIELDS[:6])
 
 
 class _Line(msgspec.Struct, forbid_unknown_fields=True, gc=False):
-    """A correct line. Lines that this refuses are read again, slowly, for a better error."""
+    """The schema of a correct line. A line that does not fit is parsed again, slowly, for a better error."""
 
     index: _Number
     time_ns: _Number
@@ -56,8 +56,7 @@ def write_ops(path: Path, ops: Iterable[Op]) -> None:
 
 
 def read_ops(path: Path) -> list[Op]:
-    """Return the operations in a history's order. Raises HistoryError with path:line for a line that is
-    none."""
+    """Return a file's operations in a history's order. Raises HistoryError with path:line for an invalid line."""
     return _ops(_bytes(path), path)
 
 
@@ -123,8 +122,12 @@ def _process(name: int | str) -> int | str:
 
 
 def read_records(path: Path, *, torn: bool = False) -> list[tuple[int, Any]]:
-    """Return the number of each line, from 1, and its JSON value. Raises HistoryError with path:line, and if
-    there is no file. torn: leave out a last line that has no end"""
+    """Return the number of each line, from 1, and its JSON value.
+
+    torn: leave out the last line if it does not end with a newline
+
+    Raises HistoryError if the file is missing, and with path:line for an invalid line.
+    """
     raw = _bytes(path)
     return _records(_lines(raw[: raw.rfind(b"\n") + 1] if torn else raw), path)
 
@@ -148,7 +151,7 @@ def parse_ops(raw: bytes, path: Path, first_line: int = 1) -> list[Op]:
 
 
 def _ops_line_by_line(raw: bytes, path: Path, first_line: int) -> list[Op]:
-    """Skip empty lines, as msgspec does."""
+    """Parse the lines one by one, so that an error names its line. Empty lines are skipped, as msgspec does."""
     ops = []
     for number, record in _records([line for line in _lines(raw, first_line) if line[1].strip()], path):
         try:

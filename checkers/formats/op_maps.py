@@ -46,7 +46,7 @@ class OpMap(NamedTuple):
 
     @classmethod
     def of(cls, record: Any) -> OpMap:
-        """Raises ValueError for a record that is no op map."""
+        """Convert a parsed record to an OpMap. Raises ValueError if the record is not an op map."""
         if type(record) is not dict:
             raise ValueError(
                 "expected an operation's map, such as {:process 0, :type :invoke, :f :read, :value nil}"
@@ -131,7 +131,7 @@ _TEXT = r'"(?!:)[^"\\\n]*+"'
 
 
 def _vector(depth: int) -> str:
-    """Return the pattern of a vector that is nested so deep at most."""
+    """Return the regular expression for a vector that is nested at most `depth` deep."""
     inner = _TEXT if depth == 1 else f"{_TEXT}|{_vector(depth - 1)}"
     return rf"\[{_BETWEEN}(?:\]|(?:(?:{inner}){_BETWEEN})+\])"
 
@@ -228,8 +228,11 @@ class _Shape:
         self.matched = 0
 
     def find(self, text: str) -> tuple[dict[str, list[Any]], list[Any]]:
-        """Return the texts of each field, with None for lines of another shape; and those lines, with None for the
-        rest. Empty lines do not count."""
+        """Match the lines against this shape, ignoring empty ones.
+
+        Return the texts of each field, with None for each line that did not match. Also return the lines that did
+        not match, with None for each line that did.
+        """
         found, width = self._split("\n" + text), len(self._fields) + 2
         others = found[width - 1 :: width]
         self.matched += len(others) - len([*filter(None, others)])
@@ -244,7 +247,7 @@ class _Reader:
         self._value = lru_cache(_CACHED_VALUES)(one_value)
 
     def read(self, piece: str) -> Columns:
-        """Raises ValueError where the parser is needed."""
+        """Return the op maps in a piece of complete lines. Raises ValueError if the text needs the full parser."""
         if not piece or piece.isspace():
             return columns_of(())
         if not self._shapes:
@@ -334,7 +337,7 @@ def _numbers(texts: list[Any]) -> list[Any]:
 
 
 def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
-    """Raises ValueError where EDN and JSON differ."""
+    """Parse EDN values by rewriting them as JSON. Raises ValueError if that could change their meaning."""
     # Each value is on a line of its own, with an empty one before and after it.
     text = "\n".join(("", "\n\n".join(texts), "")).encode()
     if b"null" in text:  # a symbol

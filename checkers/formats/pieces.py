@@ -20,8 +20,11 @@ def joined(
     numbers: Sequence[int] = (),
     optional: Sequence[int] = (),
 ) -> list[Any]:
-    """Join the columns of pieces. Those at the places `numbers` are arrays, if they hold only whole numbers.
-    Those at the places `optional` are all one list, if they hold only None."""
+    """Concatenate the columns of all pieces.
+
+    numbers:  the positions of the columns that become arrays if they hold only whole numbers
+    optional: the positions of the columns that share a single list if they hold only None
+    """
     columns: list[Any] = [array("q") if at in numbers else [] for at in range(width)]
     for piece in pieces:
         for at, more in enumerate(piece):

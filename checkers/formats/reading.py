@@ -198,7 +198,7 @@ def _unpacked(file: io.BufferedReader[Any], path: Path) -> bytes:
 
 
 def _all_of(file: io.BufferedIOBase, path: Path) -> bytes:
-    """Read piece by piece: read(MAX_BYTES) would reserve that much memory for the smallest file."""
+    """Read a whole file in pieces, since read(MAX_BYTES) would reserve that much memory even for a small file."""
     whole = io.BytesIO()
     while piece := file.read(PIECE_BYTES):
         _expect_small(whole.tell() + len(piece), path)
@@ -213,7 +213,7 @@ def _expect_small(size_bytes: int, path: Path) -> None:
 
 
 def _pipe(path: Path) -> bytes:
-    """Raises HistoryError if nobody opens the pipe to write: reading it would never end."""
+    """Read all data from a pipe. Raises HistoryError if no process opens it for writing, rather than wait forever."""
     deadline_s = time.monotonic() + WRITER_WITHIN_S
     with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as pipe:  # noqa: PTH123
         while (first := pipe.read(1)) == b"":  # None: there is a writer, who has not written yet

@@ -1,7 +1,7 @@
 """Operations as Jepsen prints them, one a line: PROCESS :TYPE :F VALUE, and an error where there is one.
 
 history.txt of a Jepsen run has nothing else; a log of a Jepsen run (jepsen.log) has such lines among others,
-after INFO jepsen.util -. Fields are separated by tabs, or by spaces where somebody has pasted them.
+after INFO jepsen.util -. Fields are separated by tabs, or by spaces if the lines were copied and pasted.
 
 In logs of etcd runs, for which this was first written, the register begins as nil and reads of nil did see
 it. In history.txt a read of nil may be one whose value the client did not record, as in history.edn.
@@ -49,7 +49,7 @@ def read_log(text: str, path: Path, order: Order | None = None) -> History:
 
 
 def read_history_txt(text: str, path: Path, order: Order | None = None) -> History:
-    """Raises HistoryError with path:line for a line that is no operation."""
+    """Read Jepsen's history.txt. Raises HistoryError with path:line for a line that is not an operation."""
     return history_of(_Lines(text, path, _ALONE).records(), lambda at: f"{path}:{at}", order=order)
 
 

@@ -42,7 +42,7 @@ class _Stopwatch:
             return self._finished_s + (time.process_time() - self._began_s if self._waiting else 0.0)
 
     def tell(self) -> None:
-        """Say once that code is being compiled, if that takes long or somebody watches."""
+        """Print once that code is being compiled, if that takes long or stderr is a terminal."""
         if not self._told and (sys.stderr.isatty() or self.spent_s() > _SILENT_S):
             self._told = True
             print(

@@ -65,8 +65,10 @@ class Kernel:
         return self._compiled
 
     def _copy(self) -> tuple[Any, dict[str, Any]]:
-        """The function with global names of its own, so that a kernel that it calls can stand there as a
-        plain or as a compiled function."""
+        """Return a copy of the function, and its private copy of the globals.
+
+        There the kernels that it calls can be replaced by their plain or their compiled versions.
+        """
         scope = dict(self._source.__globals__)
         return FunctionType(self._source.__code__, scope), scope
 

@@ -1,4 +1,4 @@
-"""Every order there is: far too slow for a real history, and too simple to be wrong."""
+"""A reference checker that tries every order: far too slow for a real history, but too simple to be wrong."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ MOST_OPERATIONS = 10
 
 
 def brute_force(model: Model, operations: Sequence[Operation]) -> bool:
-    """Whether the operations are linearizable, by trying every order of effect that real time allows. An
-    operation that returned takes effect; one that crashed may or may not.
+    """Return whether the operations are linearizable, by trying every order that real time allows.
 
+    An operation that returned takes effect; one that crashed may or may not.
     Raises ValueError for more than MOST_OPERATIONS operations.
     """
     if len(operations) > MOST_OPERATIONS:

@@ -8,9 +8,9 @@ from crosswind.checkers.linear.operations import IMPOSSIBLE, Model, Operation
 
 
 def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) -> str | None:
-    """None where `order` (positions in `operations`) proves them linearizable; else what is wrong with it.
+    """Return what is wrong with `order` (positions in `operations`), or None if it proves them linearizable.
 
-    A proof holds every operation that returned once and every one that crashed at most once, puts none
+    A proof holds every operation that returned once, and every one that crashed at most once. It puts no operation
     before another that had returned when it was invoked, and every step is possible from the initial state.
     """
     taken = [False] * len(operations)

@@ -37,8 +37,13 @@ class Held(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """taken: the values that were taken;  left: those that were put in for certain and never taken;
-    empties: positions of the takes that found nothing;  spares: of the takes that crashed."""
+    """The values that passed through a queue or stack, and the takes that returned no value.
+
+    taken:   the values that were taken
+    left:    the values that were certainly put in and never taken
+    empties: the positions of the takes that found nothing
+    spares:  the positions of the takes that crashed
+    """
 
     taken: list[Held]
     left: list[Held]
@@ -140,7 +145,7 @@ def lasts(one: Held) -> bool:
 
 
 def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[int]:
-    """Return as few of the spans, sorted by their starts, as cover the whole operation."""
+    """Return the fewest spans that cover the whole operation. `spans` is sorted by start."""
     chosen: list[int] = []
     reached, furthest, best = operation.invoked, operation.invoked, -1
     for start, end, i in spans:
@@ -157,9 +162,11 @@ def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[
 def decide(
     operations: Sequence[Operation], found: Contents, judge: Judge, deadlines: Deadlines, algorithm: str
 ) -> Decision | None:
-    """Decide if some takes crashed: each may have taken any remaining value at any later time. The result
-    is exact if it is enough that none of them happened, or the needed ones, or all, or if no choice
-    helps; else None."""
+    """Decide a history in which takes may have crashed. Each may have taken any remaining value at any later time.
+
+    Three cases are tried: none of the crashed takes happened, only the needed ones did, or all did. Return a yes if
+    one of these works, a no if no choice can help, and otherwise None.
+    """
     taken, left, empties, spares = found
     none_happened = judge(operations, [*taken, *left], empties)
     if none_happened.validity is Validity.YES or not spares or not left:
@@ -186,7 +193,7 @@ def decide(
 
 
 def _until(operations: Sequence[Operation], found: Contents, rank: int) -> list[int]:
-    """Return what was invoked before a rank, and the other half of what was taken by then."""
+    """Return the positions of the operations invoked before a rank, with the matching put or take of each."""
     culprits = [at for at, operation in enumerate(operations) if operation.invoked < rank]
     for one in found.taken:
         if one.put_invoked < rank or one.take_invoked < rank:

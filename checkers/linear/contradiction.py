@@ -39,11 +39,11 @@ _PATTERNS: dict[str, Callable[[Scene], Iterator[Told]]] = {
 def explain(
     model: Model, operations: Sequence[Operation], positions: Sequence[int], hint: Sequence[int] = ()
 ) -> Told:
-    """The kind of a contradiction, a short stable name, and what happened and why that is impossible.
+    """Return a contradiction's kind (a short stable name), and a message that says why it is impossible.
 
-    operations: all of one object's
-    positions:  of those that contradict each other, such as a core's
-    hint:       where to look for what to tell of, if positions are too many to look through
+    operations: all operations of one object
+    positions:  those of the operations that contradict each other, such as a core's
+    hint:       the positions to examine if `positions` are too many
     """
     found = None
     patterns = _PATTERNS.get(model.name)

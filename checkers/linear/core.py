@@ -83,7 +83,7 @@ def core(
 def showed_at(
     model: Model, operations: Sequence[Operation], decide: Decide, hint: Sequence[int], limits: Limits
 ) -> int:
-    """Return the rank of the return with which invalid operations became so, or a later one if time is short."""
+    """Return the rank of the return that made the history invalid, or a later rank if time is short."""
     ended = _Shrinking(model, operations, decide, limits).ended(hint)
     return NEVER if ended is None else ended
 

@@ -1,10 +1,12 @@
-"""The search for an order of one register's operations that follows one configuration as far as it goes.
+"""A depth-first search for a linearization of one register's operations.
 
-What is tried first is what lets it go far: the operation that returns, or one that leaves what it looks for;
-a compare-and-set before a write, which may yet go unseen; and last what crashed, which may be needed later.
-A configuration is not entered where one that was entered before can do all that it can, with no more steps:
-where an order begins with this one, one begins with that, and was found or is still to be. So there is none
-where nothing is left to be tried. `search.py` says what is searched.
+It first tries the choices that usually lead furthest: the operation that returns, or one that writes the value
+which that operation looks for. A compare-and-set comes before a write, since the write may yet go unseen. Crashed
+operations come last, since they may be needed later.
+
+The search skips a configuration if an earlier one can do all that it can, with no more steps. Any order that
+continues the skipped one also continues the earlier one, and is found there. So if nothing is left to try, no
+order exists. `search.py` says what is searched.
 """
 
 from __future__ import annotations
@@ -77,7 +79,10 @@ class DepthFirst:
         return int(np.count_nonzero(self._events[: self._now[FURTHEST]] & 1))
 
     def decide(self) -> Decision | None:
-        """Return None if too many operations are open at once. Raises TimeIsUp, MemoryIsUp."""
+        """Run the search and return its decision; None if too many operations are open at once.
+
+        Raises TimeIsUp or MemoryIsUp when a limit is reached.
+        """
         from crosswind.checkers.linear import depth_first_layout as layout
         from crosswind.checkers.linear.depth_first_tables_kernels import more_room, room
 
@@ -98,7 +103,7 @@ class DepthFirst:
                 return self._yes(rows) if status == layout.DONE else self._no()
 
     def _run(self, rows: Any, heads: Any) -> int:
-        """One stretch of the search, which ends with the time allowed unless it is a short one."""
+        """Run one stretch of the search, and return its status. Unless it is short, the time limit can stop it."""
         from crosswind.checkers.linear.depth_first_kernels import run
         from crosswind.checkers.linear.depth_first_layout import LIMIT, STOP
 
@@ -120,7 +125,7 @@ class DepthFirst:
         return Decision(Validity.YES, ALGORITHM, order=order, configurations=self.visited)
 
     def _no(self) -> Decision:
-        """Blames what was invoked before the return that no order gets past."""
+        """Return a no that blames the operations invoked before the return that no order gets past."""
         from crosswind.checkers.linear.depth_first_layout import FURTHEST
 
         blocked = int(self._events[self._now[FURTHEST]]) >> 1

@@ -105,8 +105,10 @@ def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
 
 @leaf
 def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: Any) -> bool:
-    """Enter the configuration; there must be room. Return False if one that was entered before can do all
-    that this one can. All values that nobody will look for are alike."""
+    """Record the configuration, for which there must be room. Return False if an earlier one can do all that it can.
+
+    All values that no remaining operation looks for count as the same state.
+    """
     state = here[STATE]
     if values[state, LEFT + READ] + values[state, LEFT + CAS] + values[state, LEFT + MISS] == 0:
         here[STATE] = values.shape[0] - 1
@@ -143,8 +145,10 @@ def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int
 
 @leaf
 def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
-    """Return whether none of these open operations is equal and returns earlier. Otherwise the two could
-    be exchanged."""
+    """Return whether no open operation in the mask `equal` is equal to `op` and returns earlier.
+
+    Otherwise `op` need not be tried, since the two could be exchanged.
+    """
     while equal:
         other = now[OPERATION + lowest(equal)]
         equal &= equal - 1
@@ -236,8 +240,7 @@ def _take(classes: Any, now: Any, here: Any, cls: int, bit: int) -> None:
 def _try(
     events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any, rows: Any, row: int
 ) -> bool:
-    """Go on from a row, which `here` equals, with the next thing to try there. Return False if nothing is
-    left."""
+    """Take the next untried choice of a row, which `here` must equal. Return False if none is left."""
     event = events[here[POSITION]]
     returning = event >> 1
     if here[UNTRIED_LISTED] == NONE:

@@ -222,7 +222,7 @@ def lowest(bits: int) -> int:
 
 @njit(cache=True)
 def room(capacity: int, width: int) -> Any:
-    """Return rows for so many configurations, and the last row of each hash."""
+    """Allocate rows for `capacity` configurations, and an empty table for the last row of each hash."""
     size = 16
     while size < 2 * capacity:
         size *= 2

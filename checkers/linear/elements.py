@@ -15,7 +15,7 @@ _BYTES_A_CONFIGURATION = 1_000
 
 
 def taken_too_often(operations: Sequence[Operation], brings: str) -> list[int]:
-    """Return the positions of operations of which more took equal elements than can have brought some before."""
+    """Return the positions of the operations on a value that was taken more often than it was put in by then."""
     seen: defaultdict[Any, list[int]] = defaultdict(list)
     left: Counter[Any] = Counter()
     returned = (at for at, op in enumerate(operations) if op.f == brings or not op.crashed)
@@ -36,11 +36,14 @@ def _certain(operation: Operation, brings: str) -> int:
 class Move(Protocol):
     @property
     def after(self) -> Any:
-        """The configuration after the move."""
+        """Return the configuration after the move."""
 
 
 class Elements(Protocol):
-    """Describe one object to the search. A configuration says which elements have come and gone so far."""
+    """The rules of a queue or stack, as the search needs them.
+
+    A configuration says which elements have been put in and taken out so far.
+    """
 
     algorithm: str
     take: str
@@ -51,8 +54,10 @@ class Elements(Protocol):
         """Yield what may come next, the best first."""
 
     def known(self, now: Any) -> tuple[Hashable, int]:
-        """Return what tells configurations apart, and a mask: of two that are alike, the one whose mask is part of
-        the other's can do all that the other can."""
+        """Return a configuration's key and mask, which the search uses to skip configurations.
+
+        If two have the same key, the one whose mask is a subset of the other's can do all that the other can.
+        """
 
     def left(self, now: Any) -> int:
         """Return how many operations that returned still have to find their element."""
@@ -62,7 +67,7 @@ class Elements(Protocol):
 
 
 class ElementSearch(Search):
-    """Follows the moves in depth, and enters no configuration if one was entered that can do as much."""
+    """A depth-first search over moves. It skips a configuration if an earlier one can do all that it can."""
 
     def __init__(self, elements: Elements) -> None:
         super().__init__()

@@ -23,7 +23,7 @@ _NOTHING = -1
 
 
 class _Some(NamedTuple):
-    """Operations that had their turn: all before the number `first`, and those that the mask has from there."""
+    """A set of operations that have taken effect: all numbers below `first`, and the bits of `mask` from there on."""
 
     first: int = 0
     mask: int = 0
@@ -39,7 +39,10 @@ class _Some(NamedTuple):
 
 
 class _Configuration(NamedTuple):
-    """The enqueues and dequeues that had their turn, those that crashed apart, and the moments of the last."""
+    """The enqueues and dequeues that have taken effect, and the moment of the last of each.
+
+    Crashed operations are tracked separately.
+    """
 
     puts: _Some = _Some()
     takes: _Some = _Some()
@@ -157,8 +160,10 @@ class _Queue:
         )
 
     def _open(self, positions: Sequence[int], done: _Some) -> tuple[list[int], int]:
-        """Return the numbers of the operations invoked before the first return of one that had no turn yet,
-        those that return first before others, and the rank of that return."""
+        """Return the numbers of the operations that may come next, earliest return first, and that return's rank.
+
+        These are the operations not in `done` that were invoked before any of them returned.
+        """
         operations = self._operations
         found, first_return = [], NEVER
         for number in range(done.first, len(positions)):

@@ -20,8 +20,12 @@ ALGORITHM = "grow-only"
 
 @dataclass(frozen=True, slots=True)
 class _Calls:
-    """Positions: of the additions of each element, first invoked first; of reads, smallest first; of
-    questions after one element."""
+    """The positions of a set's operations, by kind.
+
+    adds:  the additions of each element, in order of invocation
+    reads: the reads of the whole set, smallest first
+    asked: the operations that ask about one element
+    """
 
     adds: dict[Hashable, list[int]]
     reads: list[int]
@@ -104,7 +108,7 @@ def _constraints(
 
 
 def _shown(operation: Operation) -> frozenset[Hashable]:
-    """Return the elements that were there."""
+    """Return the elements that the operation saw in the set."""
     if operation.f == "read":
         return frozenset(operation.result)
     return frozenset([operation.argument] if operation.result == _answers(operation)[1] else [])
@@ -140,7 +144,7 @@ class _Order:
         self.include(other)
 
     def decide(self) -> Decision:
-        """Always one that nothing left has to come before; a no with a cycle where there is none."""
+        """Sort the operations topologically. Return a yes with that order, or a no with a cycle."""
         count = len(self._operations)
         waiting_for = [len(before) for before in self._before]
         by_invocation = [at for at in range(count) if self._included[at]]
@@ -175,7 +179,10 @@ class _Order:
                     ready.append(after)
 
     def _cycle(self, soonest: int, gone: Sequence[bool]) -> list[int]:
-        """Where nothing can be next: whatever waits does so for something else, or for what returns first."""
+        """Return the operations on a cycle, when no operation can come next.
+
+        Each remaining one then waits for a predecessor, or else for `soonest`, the operation that returns first.
+        """
         path: dict[int, None] = {}
         node = soonest
         while node not in path:

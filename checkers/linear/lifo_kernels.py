@@ -14,12 +14,15 @@ NOTHING = 1 << 62
 
 @njit(cache=True)
 def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tuple[Any, int, int]:
-    """int64 arrays of n values, each certainly held from when its put returned to when its take was invoked,
-    in order of the first of these. ranks: all the first, then all the second;  by_rank: what sorts them.
+    """Order the puts and takes of n values as a stack can have done them, by removing the outermost value first.
 
-    Returns (order, low, high). order: i for the put of the i-th value, n + i for its take, as a stack can
-    have done them. Where it cannot: as far as it got, and values low to high, but for those in the order,
-    cannot have been held together; else low is -1.
+    The arguments are int64 arrays. Each value was certainly held from the return of its put to the invocation of its
+    take, and the values are sorted by that return. `ranks` has all these returns, then all these invocations.
+    `by_rank` has the indices that sort `ranks`.
+
+    Return (order, low, high). In `order`, i stands for the put of value i, and n + i for its take. If there is a
+    complete order, low is -1. Otherwise `order` is partial, and the values from low to high that are not in it
+    cannot have been held together.
     """
     count = len(put_invoked)
     place = np.empty(2 * count, np.int64)
@@ -127,8 +130,11 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
 
 @njit(cache=True)
 def _cover(place: Any, count: int) -> Any:
-    """How many stays cover each place: (the least, the most, what holds for all) below each node; a leaf's
-    count is its own and what holds for all of each node above it."""
+    """Build a segment tree that counts how many values are certainly held at each place.
+
+    Each node has the minimum and the maximum below it, and an amount that applies to all of its leaves. A leaf's
+    count is its stored count plus the amounts of all nodes above it.
+    """
     leaves = _leaves(2 * count)
     cover = np.zeros((3, 2 * leaves), np.int64)
     for one in range(count):

@@ -28,8 +28,12 @@ _NOTHING = -1
 
 
 class _Configuration(NamedTuple):
-    """Masks of positions: the pops that had their turn, with the pushes of their elements, and the moments at
-    which nothing more can have been pushed. Last, the moment of the last pop."""
+    """A state of the search.
+
+    done:   a mask of the pops that have taken effect, and of the pushes of their elements
+    closed: a mask of the moments at which nothing more can have been pushed
+    now:    the moment of the last pop
+    """
 
     done: int = 0
     closed: int = 0
@@ -61,13 +65,13 @@ def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
 
 
 class Stack:
-    """Apply the rules of a stack: an element can be popped only after all that were pushed onto it."""
+    """The rules of a stack: an element can be popped only after all that were pushed onto it."""
 
     algorithm, take = "lifo-search", "pop"
     begin = _Configuration()
 
     def __init__(self, operations: Sequence[Operation], rng: random.Random | None = None) -> None:
-        """With `rng`, operations are tried in another order."""
+        """Prepare the search. With `rng`, it tries the operations in a randomized order."""
         self._operations = operations
         self.count = len(operations)
         invoked = [op.invoked for op in operations]
@@ -232,7 +236,7 @@ class Stack:
         return spare >= 0
 
     def _leaves_all(self, done: int, pushed: int, popped: int) -> bool:
-        """Return whether no push that is not done took place between two moments."""
+        """Return whether no remaining push is forced to take effect between the moments `pushed` and `popped`."""
         between = (1 << popped) - (2 << pushed if pushed >= 0 else 1)
         left = self._returned_pushes & ~done & max(between, 0)
         return all(self._last[push] >= popped for push in _positions(left))

@@ -184,7 +184,7 @@ def returns_of(model: Model, name: str) -> Returns:
 
 
 def _usual(model: Model, name: str) -> tuple[str, int]:
-    """Return the model's name for an operation, and the short way to its meaning; 0 if there is none."""
+    """Return the model's name for an operation, and the code of the fast path that converts it; 0 if there is none."""
     f = _ALIASES.get(model.name, {}).get(name, name)
     if f not in model.functions or name == DELETE or model.name in (*_NUMBERS, "semaphore"):
         return f, 0
@@ -241,7 +241,7 @@ def _looks_keyed(calls: Sequence[Call]) -> bool:
 
 
 def _expect_one_name(model: Model, calls: Iterable[Call], keyed: bool) -> None:
-    """Raises HistoryError where acquires have different arguments, which may be the names of many locks."""
+    """Raise HistoryError if acquires have different arguments, which may be the names of several locks."""
     names: dict[Hashable, Op] = {}
     for call in calls:
         if call.invoke.f in ("acquire", "lock"):

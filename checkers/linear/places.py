@@ -21,9 +21,11 @@ Name = Callable[[Operation, Operation], str]
 
 
 def in_places(operations: Sequence[Operation], places: Sequence[int | None]) -> list[int] | tuple[int, int]:
-    """The order that the places tell, without those that have none; or (a, b) where a's place is greater
-    than b's although a had returned before b was invoked.
-    Operations that share a place must be possible in any order there."""
+    """Return the operations' positions sorted by place, leaving out those without a place.
+
+    If that order contradicts real time, return a pair (a, b) instead: a returned before b was invoked, but has the
+    greater place. Operations that share a place must be possible in any order there.
+    """
     order = [at for at, place in enumerate(places) if place is not None]
     order.sort(key=[operation.invoked for operation in operations].__getitem__)
     order.sort(key=cast("Sequence[int]", places).__getitem__)

@@ -13,11 +13,10 @@ _KINDS = {"read": READ, "get": READ, "write": WRITE, "put": WRITE, "cas": CAS, "
 
 
 class Registers:
-    """One register's operations.
+    """One register's operations, encoded as numbers.
 
-    classes: the class of each operation (equal operations share one; NONE: the operation does not matter),
-    and
-             each class' kind and values a and b
+    classes: the class of each operation, and the kind and the values a and b of each class. Equal operations share
+             a class; NONE means that the operation does not matter
     values:  the number of values; 0 is the initial one
     """
 

@@ -74,7 +74,7 @@ def take_turns(
     limits: Limits,
     max_configurations: int = MOST_CONFIGURATIONS,
 ) -> Decision:
-    """Let the search take turns with others of `short` configurations, and close it."""
+    """Alternate between the search and randomized searches of `short` configurations each. Close it at the end."""
     rng = random.Random(0)
     turn, others = short, 0
     with closing(search):

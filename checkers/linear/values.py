@@ -30,8 +30,10 @@ class Typed:
 
 
 def frozen(value: Any) -> Hashable:
-    """A JSON value with lists as tuples and objects as frozensets of pairs. Values are as deep as their
-    file's reader allows, so this may recurse."""
+    """Return a hashable form of a JSON value: lists become tuples, and objects become frozensets of pairs.
+
+    Recursion is safe here, since the readers of files limit the depth of values.
+    """
     if isinstance(value, list) and _PLAIN.issuperset(map(type, value)):
         return tuple(value)
     if isinstance(value, (bool, float)):

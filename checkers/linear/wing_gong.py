@@ -61,7 +61,7 @@ class _Crashed:
 
 
 class WingGong(Search):
-    """A configuration is the operations that have taken effect, and the state that they left.
+    """The Wing and Gong search. A configuration is the operations that have taken effect, and the resulting state.
 
     Entries are the invocations and returns of the operations that returned, in order of time. They form a
     doubly linked list between a head and an end. The effects of operations that returned are stored as the
@@ -74,7 +74,7 @@ class WingGong(Search):
     def __init__(
         self, model: Model, operations: Sequence[Operation], rng: random.Random | None = None
     ) -> None:
-        """With `rng`, operations are tried in another order than that of their returns."""
+        """Prepare the search. With `rng`, it tries the operations in a randomized order, not in order of return."""
         super().__init__()
         self._model = model
         self._operations = operations
@@ -246,8 +246,10 @@ class WingGong(Search):
         return f"{self._most_effects:,} of {self._wanted:,} operations that returned"
 
     def _in_other_order(self, rng: random.Random) -> list[tuple[bool, float]]:
-        """Return priorities as if each operation had returned later, those that return nothing about the state
-        most. Some of those that crashed take effect soon, not last."""
+        """Return randomized priorities, as if each operation had returned somewhat later.
+
+        Operations that return nothing about the state are delayed most. Some crashed ones come early instead of last.
+        """
         returned = [op for op in self._operations if not op.crashed]
         usual = sum(op.returned - op.invoked for op in returned) / len(returned)
         found, early = [], rng.random()

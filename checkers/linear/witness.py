@@ -1,14 +1,14 @@
-"""Lists whose appends report the index they took in one log, from columns, at the speed of memory.
+"""A fast check, on columns, of lists whose appends report the index that they took in one log.
 
-An operation that reports its log index is its own witness: all there is to find out is whether the log
-explains what everybody saw. The appends of a list stand as reads show them, those that no read shows by their
-log indices; every read must show what its list begins with, up to the log index that it reports; and no
-operation may stand before one that had returned when it was invoked (Herlihy and Wing, TOPLAS 1990, §2),
-which takes a running maximum. An append that crashed stands where a read shows it, or else need not have
-happened.
-A no means that this log explains nothing: for clients that never saw a log index, another order may.
+An operation that reports its log index is its own witness, so the only question is whether the log explains what
+all clients saw. A list's appends are ordered as reads show them; those that no read shows are ordered by their log
+indices. Every read must show a prefix of its list, up to the log index that it reports. No operation may stand
+before one that had returned when it was invoked (Herlihy and Wing, TOPLAS 1990, §2), which a running maximum
+checks. A crashed append stands where a read shows it, or else need not have happened.
 
-It takes three passes over the operations, two of them over the contents, and about 80 bytes an append; so a
+A no means only that this log does not explain the history. For clients that never saw a log index, another order may.
+
+The check takes three passes over the operations, two of them over the contents, and about 80 bytes an append. So a
 history that is larger than memory can be handed over in parts.
 """
 
@@ -95,7 +95,7 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
 def _explain(
     parts: Callable[[], Iterable[Any]], given: Iterable[Any], keys: int, elements: int, found: Any
 ) -> int:
-    """As kernels.explain, part by part. given: all of them, for the first pass."""
+    """Run the steps of kernels.explain part by part. `given` has all parts, for the first pass."""
     from crosswind.checkers.linear import witness_kernels as kernels
 
     appends = kernels.no_appends(keys, elements)
@@ -112,7 +112,7 @@ def _explain(
 
 
 def _positions(parts: Iterable[Any], returned: int, invoked: int) -> list[int]:
-    """The operation that returned at the one rank, and that which was invoked at the other."""
+    """Return the positions of the operation that returned at rank `returned` and the one invoked at rank `invoked`."""
     found = [-1, -1]
     for calls in parts:
         for which, ranks, rank in ((0, calls.returned, returned), (1, calls.invoked, invoked)):

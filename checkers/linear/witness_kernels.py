@@ -128,7 +128,7 @@ def _apart(calls: Calls) -> Any:
 
 @njit(cache=True)
 def enter(calls: Calls, appends: Appends, found: Any) -> int:
-    """Enter the appends."""
+    """Record the appends of one part in `appends`, and return a status."""
     return int(_enter(calls, _apart(calls)[0], appends, found))
 
 
@@ -152,7 +152,7 @@ def _enter(calls: Calls, positions: Any, appends: Appends, found: Any) -> int:
 
 @njit(cache=True)
 def show(calls: Calls, lists: Lists, found: Any) -> int:
-    """Enter the longest content of each list."""
+    """Record the longest read of each list in `lists`, and return a status."""
     return int(_show(calls, _apart(calls)[1], lists, found))
 
 
@@ -261,7 +261,7 @@ def _not_shown(appends: Appends, lists: Lists) -> Any:
 
 @njit(cache=True)
 def compare(calls: Calls, appends: Appends, lists: Lists, found: Any) -> int:
-    """Compare each read with its list, and enter its time."""
+    """Compare each read with its list, record the read's time, and return a status."""
     return int(_compare(calls, _apart(calls)[1], appends, lists, found))
 
 

@@ -10,7 +10,7 @@ from crosswind.checkers.prepare.returns import query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """append element; read -> the elements, as a tuple."""
+    """Apply an operation: `append` adds an element, and `read` returns all elements as a tuple."""
     if operation.f == "append":
         return state + (operation.argument,)  # noqa: RUF005 — one copy, not two
     return state if (operation.result or ()) == state or operation.crashed else IMPOSSIBLE

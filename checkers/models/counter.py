@@ -1,4 +1,4 @@
-"""A number that is added to: blindly (counter), or learning what it was (fetch-add)."""
+"""Counters. An addition returns nothing (counter), or the previous value (fetch-add)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from crosswind.checkers.prepare.returns import argument_and_answer, query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """add delta; read -> the number; fetch-add delta -> [delta, the number before]."""
+    """Apply an operation: `add` a delta, `read` the number, or `fetch-add`, which returns [delta, previous number]."""
     if operation.f == "read":
         return state if operation.crashed or operation.result == state else IMPOSSIBLE
     if operation.f == "fetch-add" and not operation.crashed and operation.result[1] != state:
@@ -18,7 +18,7 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def _observes(operation: Operation) -> tuple[()] | None:
-    """What was read may have depended on any add."""
+    """Return None for an operation that saw the number, since it may depend on any add; otherwise no values."""
     return () if operation.f == "add" or operation.crashed else None
 
 

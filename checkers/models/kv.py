@@ -19,8 +19,10 @@ LOST: Any = object()
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """get -> value, where "" and nil both mean that nothing is there; put value; append text; a
-    register's."""
+    """Apply a `get`, a `put` of a value, an `append` of a text, or any operation of a register.
+
+    For a `get`, "" and nil both mean that the key holds nothing.
+    """
     f = operation.f
     if state is LOST and f in ("get", "append"):
         return LOST if f == "append" or operation.crashed else IMPOSSIBLE
@@ -35,7 +37,7 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def there(value: Any) -> Any:
-    """Return a key's value. An empty text and nil are the same."""
+    """Return a key's value, with an empty text as nil, since both mean that the key holds nothing."""
     return None if value == "" else value
 
 

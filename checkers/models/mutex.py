@@ -15,16 +15,17 @@ _REFUSABLE = dict.fromkeys(("acquire", "release"), unless_false(nothing))
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """acquire while the lock is free; release while it is held. It does not matter which process holds
-    it."""
+    """Allow `acquire` while the lock is free, and `release` while any process holds it."""
     if operation.f == "acquire":
         return IMPOSSIBLE if state else True
     return False if state else IMPOSSIBLE
 
 
 def fenced_step(state: Any, operation: Operation) -> Any:
-    """acquire -> a token greater than every token before; release by the process that holds it. The state is
-    (the holder or None, the greatest token handed out)."""
+    """Apply an operation: `acquire` returns a token above all earlier ones, and only the holder may `release`.
+
+    The state is (the holder or None, the greatest token handed out).
+    """
     holder, token = state
     if operation.f == "release":
         return (None, token) if holder == operation.process else IMPOSSIBLE
@@ -36,8 +37,10 @@ def fenced_step(state: Any, operation: Operation) -> Any:
 
 
 def reentrant_step(state: Any, operation: Operation) -> Any:
-    """acquire while it is free or the same process holds it; release by the process that holds it. The
-    state is (the holder or None, how often it has acquired the lock more than released it)."""
+    """Allow `acquire` while the lock is free or the same process holds it, and `release` only by the holder.
+
+    The state is (the holder or None, its number of acquires minus its number of releases).
+    """
     holder, times = state
     if operation.f == "acquire":
         return (operation.process, times + 1) if holder in (None, operation.process) else IMPOSSIBLE
@@ -47,8 +50,10 @@ def reentrant_step(state: Any, operation: Operation) -> Any:
 
 
 def semaphore_step(state: Any, operation: Operation) -> Any:
-    """acquire takes a permit, or several, if so many are left; release gives as many back. The state is how
-    many are left."""
+    """Apply an operation: `acquire` takes one or more permits if enough are left, and `release` gives them back.
+
+    The state is the number of permits left.
+    """
     permits = operation.argument or 1
     if operation.f == "release":
         return state + permits

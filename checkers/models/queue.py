@@ -12,7 +12,7 @@ from crosswind.checkers.prepare.returns import query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """enqueue element; dequeue -> the oldest element, or None if the queue is empty."""
+    """Apply an operation: `enqueue` adds an element, and `dequeue` returns the oldest, or None if there is none."""
     if operation.f == "enqueue":
         return (*state, operation.argument)
     if operation.crashed:

@@ -22,7 +22,7 @@ ANYTHING = Anything()
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """read -> value; write value; cas [expected, new]; miss [expected, new]: one that saw another."""
+    """Apply a `read`, a `write`, a `cas` [expected, new], or a `miss`, which is a cas that found another value."""
     f, argument = operation.f, operation.argument
     if f == "read":
         seen = operation.result == state or operation.crashed or operation.result is ANYTHING
@@ -82,7 +82,7 @@ def needless(operations: Sequence[Operation]) -> Collection[int]:
 
 
 def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision | None:
-    """Unique values, decided in linear time (checkers/linear/zones.py)."""
+    """Decide in linear time if all written values are unique (checkers/linear/zones.py); otherwise return None."""
     from crosswind.checkers.linear import zones as algorithm
 
     return algorithm.zones(operations, initial)

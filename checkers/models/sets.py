@@ -11,7 +11,7 @@ from crosswind.checkers.prepare.returns import argument_and_answer, query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """add element; remove element; contains element -> [element, bool]; read -> all, a frozenset."""
+    """Apply an `add`, a `remove`, a `contains`, which returns [element, bool], or a `read` of all as a frozenset."""
     f = operation.f
     if f == "add":
         return state | {operation.argument}

@@ -11,7 +11,7 @@ from crosswind.checkers.prepare.returns import query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """push element; pop -> the newest element, or None if the stack is empty."""
+    """Apply an operation: `push` adds an element, and `pop` returns the newest, or None if there is none."""
     if operation.f == "push":
         return (*state, operation.argument)
     if operation.crashed:

@@ -59,7 +59,11 @@ class _Proof(NamedTuple):
 
 @dataclass(slots=True)
 class _Key:
-    """A key in memory. calls: since it was last retired. result: of judging it, unless calls have come since"""
+    """A key that is kept in memory.
+
+    calls:  its calls since it was last retired
+    result: the result of judging it; None if calls have come since
+    """
 
     calls: list[Call] = field(default_factory=list)
     used_at: int = 0
@@ -67,7 +71,10 @@ class _Key:
 
 
 class Keys:
-    """The keys of one history. read: returns earlier calls, by the indices of their invocations and completions"""
+    """The keys of one history.
+
+    read: a function that returns earlier calls, given the indices of their invocations and completions
+    """
 
     def __init__(self, read: Callable[[Sequence[tuple[int, int]]], list[Call]]) -> None:
         self._read = read
@@ -119,7 +126,8 @@ class Keys:
     def conclude(self) -> tuple[Verdict | None, list[int]]:
         """Return the verdict, and the invocations on keys that are not linearizable.
 
-        The verdict is None if it takes the whole history after all."""
+        The verdict is None if the whole history must be loaded and judged after all.
+        """
         for name in [name for name in self._live if name not in self._kept]:
             self._retire(name)
         calls = [call for key in self._live.values() for call in key.calls]

@@ -62,7 +62,7 @@ class CallTable:
         return self._length
 
     def part(self, first: int, most: int) -> Rows:
-        """Return at most so many rows, from a position on."""
+        """Return at most `most` rows, starting at position `first`."""
         if isinstance(self._rows, Path):  # not mapped, since mapped pages count as the process' memory
             return np.fromfile(self._rows, ROW, most, offset=first * ROW.itemsize)
         return self._rows[first : first + most]

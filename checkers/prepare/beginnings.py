@@ -1,4 +1,4 @@
-"""Initial states other than a model's own: as operations before all others, and as what a history suggests."""
+"""Custom initial states: adds them to a history as its first operations, or guesses them from its answers."""
 
 from __future__ import annotations
 
@@ -57,12 +57,12 @@ def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History
 
 
 def initial_of(initial: Any, key: Any) -> Any:
-    """Return the initial state of one of many objects: an object of JSON has that of each key."""
+    """Return the initial state for one key. `initial` is a dict with a state per key, or one state for all keys."""
     return initial.get(str(key)) if type(initial) is dict else initial
 
 
 def expect_keys(initial: Any, keys: Iterable[Any]) -> None:
-    """Raises HistoryError for the initial states of keys of which the history has none."""
+    """Raise HistoryError if `initial` gives states per key, but the history has none of these keys."""
     if type(initial) is dict and initial and initial.keys().isdisjoint(map(str, keys)):
         raise HistoryError(
             f"the history has no key {next(iter(initial))}; an object gives the initial state of each key"
@@ -133,8 +133,10 @@ def _first_read(history: History) -> Any:
 
 
 def _first_seen(calls: Sequence[Call]) -> Any:
-    """Return the first value that was seen, if nothing had changed it before: else a change may have been lost, or
-    made twice."""
+    """Return the first value that was seen, or None if an update had completed before.
+
+    After an update, an unexpected value may mean that the update was lost or applied twice.
+    """
     for looked, seen in _answers(calls, "read", "fetch-add"):
         ended = (call.completion for call in calls if call.invoke.f != "read" and call.completion is not None)
         if not any(precedes(done, looked.invoke) for done in ended):

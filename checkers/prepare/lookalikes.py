@@ -17,7 +17,7 @@ _TYPES = {str: "text", int: "number", float: "decimal number", bool: "boolean"}
 
 
 def lookalikes(history: History) -> Iterator[str]:
-    """Yield a hint about the first answer that was never written, although it was with another type."""
+    """Yield a hint about the first answer that differs from a written value only in its type, such as "7" and 7."""
     keyed = looks_keyed(history)
     calls = Calls.of(history.paired)
     types, values = calls.table.columns("type", "value")

@@ -20,7 +20,7 @@ _WITH_ANSWER = frozenset({"contains", "fetch-add"})
 
 
 def expect_known(history: History, known: Collection[str], model: str) -> None:
-    """Raises HistoryError for the first operation with a name that the model does not know."""
+    """Raise HistoryError for the first operation with a name that the model does not know."""
     for op in history.ops:
         if op.f not in known and op.process != NEMESIS:
             raise HistoryError(
@@ -83,7 +83,7 @@ def _tells(call: Call) -> bool:
 
 
 def _argument(call: Call) -> Any:
-    """Return the argument that a completion has; that of some operations has the answer beside it."""
+    """Return the argument from a call's completion, which for some operations holds the answer too."""
     assert call.completion is not None  # it tells the argument
     value = call.completion.value
     return value[0] if call.invoke.f in _WITH_ANSWER and isinstance(value, list) else value
@@ -130,7 +130,7 @@ def without_reentry(history: History) -> History:
 
 
 def _with_value(op: Op, value: Any) -> Op:
-    """Do as dataclasses.replace does, in a tenth of its time."""
+    """Return a copy of the operation with another value, ten times as fast as dataclasses.replace."""
     return Op(op.index, op.time_ns, op.process, op.type, op.f, value, op.node, op.error, op.witness)
 
 
@@ -153,7 +153,7 @@ def is_pair(value: Any) -> bool:
 
 
 def looks_keyed(history: History) -> bool:
-    """Return whether every invocation's value is a pair, reads included: [key, nil] is no other history's."""
+    """Return whether every invocation's value is a pair. Reads count too: only keyed histories invoke [key, nil]."""
     rows = zip(*map(history.column, ("type", "process", "value")), strict=True)
     invoked = [value for kind, process, value in rows if kind == "invoke" and process != NEMESIS]
     return bool(invoked) and all(map(is_pair, invoked))

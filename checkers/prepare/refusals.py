@@ -1,7 +1,7 @@
 """Operations that are recorded as failed although they may have happened.
 
-:fail says that an operation certainly did not happen. After a timeout nobody knows, so a timeout recorded as
-a failure makes a correct system look wrong.
+:fail says that an operation certainly did not happen. After a timeout the outcome is unknown, so a timeout recorded
+as a failure makes a correct system look wrong.
 """
 
 from __future__ import annotations
@@ -21,8 +21,10 @@ _UNCERTAIN = re.compile(
 
 
 def with_timeouts_open(history: History) -> tuple[History, list[str]] | None:
-    """Return the history with its timeouts as info, and the names of these operations; None where none was a
-    failure."""
+    """Return the history with each timeout changed from fail to info, and the names of these operations.
+
+    Return None if no timeout was recorded as a failure.
+    """
     rows = zip(*map(history.column, ("type", "value", "error")), strict=True)
     failures = (value if error is None else error for kind, value, error in rows if kind == "fail")
     if not any(map(_UNCERTAIN.search, {told for told in failures if type(told) is str})):

@@ -61,7 +61,7 @@ def swapped(argument: Value, result: Value) -> Recorded:
 
 
 def unless_false(returns: Returns) -> Returns:
-    """Return the same meaning for an operation that had no effect if it returns False."""
+    """Wrap `returns`, so that a result of False records the operation as failed."""
 
     def record(argument: Value, result: Value) -> Recorded:
         recorded = returns(argument, result)

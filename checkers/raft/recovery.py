@@ -60,7 +60,7 @@ def recovery(history: History) -> Verdict:
 
 
 class Delays(Protocol):
-    """Delays that were judged."""
+    """The findings of a check of delays: its anomalies, and its reasons for an unknown verdict."""
 
     anomalies: list[Anomaly]
     unknown: list[str]

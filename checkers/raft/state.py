@@ -20,9 +20,11 @@ MOST_SHOWN = 200
 
 
 def long_life() -> Iterator[tuple[str, str]]:
-    """Yield entries, each as (kind, command), for which a run is too short, or its clients too well-behaved:
-    empty and repeated values, text that is not ASCII, a list that does not fit into one line of a snapshot, and a day
-    in which the other sessions expire."""
+    """Yield (kind, command) entries for cases that a short run with well-behaved clients never reaches.
+
+    These are empty and repeated values, text that is not ASCII, a list that does not fit into one line of a snapshot,
+    and a day in which the other sessions expire.
+    """
     client, other = "long-lived é", "short-lived"
     for name in (client, other, client):
         yield "session", _line({"client": name})

@@ -93,7 +93,11 @@ PATIENCE_NS = 2_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """kind: a short name, such as "lost-commit". node: the node that broke the rule, if known."""
+    """A broken safety rule.
+
+    kind: a short name, such as "lost-commit"
+    node: the node that broke the rule, if known
+    """
 
     kind: str
     message: str
@@ -258,7 +262,7 @@ class Watchdog:
         of.disk_term, of.disk_vote = state.term, state.voted_for
 
     def saved(self, node: str, time_ns: int, index: int, data: bytes) -> None:
-        """A snapshot of the state after this entry is durable on the node's disk."""
+        """Record and check a snapshot up to entry `index`, which has become durable on the node's disk."""
         of = self._nodes[node]
         if self._earlier.index <= index <= self.state.index:
             for number, entry in enumerate(self._told[self._earlier.index : index], self._earlier.index + 1):
@@ -327,11 +331,11 @@ class Watchdog:
             )
 
     def supports(self, node: str, term: int, candidate: str) -> None:
-        """A node grants a pre-vote: the candidate may start an election in this term."""
+        """Record that a node granted a pre-vote, which lets the candidate start an election in this term."""
         self._supporters.setdefault((term, candidate), {candidate}).add(node)
 
     def asks_for_votes(self, term: int, candidate: str) -> None:
-        """A candidate's request for votes arrives, perhaps before the candidate's own disk holds the term."""
+        """Record that a candidate's request for votes arrived, perhaps before its disk holds the term."""
         self._begun.add(term)
         self._candidates.add((term, candidate))
 
@@ -371,8 +375,11 @@ class Watchdog:
             self._object("same-timeout", message, time_ns, node)
 
     def stands_at(self, node: str, time_ns: int, index: int, term: int, digest: str, data: bytes) -> None:
-        """Check the state in which a node ends the run: after the entry (index, term), with this data in a snapshot,
-        which have this digest. Its event log must cover all of it, and the entries must give that state."""
+        """Check a node's state at the end of the run: its event log must cover it, and the entries must produce it.
+
+        index, term:  the last entry that the node applied
+        data, digest: a snapshot of the state, and the snapshot's digest
+        """
         of = self._nodes[node]
         told = min(of.commit_index, of.applied_index)
         if told < index:
@@ -428,7 +435,7 @@ class Watchdog:
 
     @property
     def told(self) -> int:
-        """Return the last entry that any node has applied, as far as none is missing before it."""
+        """Return the highest index up to which every entry has been applied by some node."""
         return self.state.index
 
     def is_deposed(self, node: str) -> bool:
@@ -484,8 +491,10 @@ class Watchdog:
             self.on_violation()
 
     def recovers(self, node: str, unsynced: Sequence[Any]) -> None:
-        """A node reads its files back. unsynced: the records that it was writing when it went down, which may be
-        there or not"""
+        """Record that a node is reading its files back after a restart.
+
+        unsynced: the records that it was writing when it went down, which may or may not be on its disk
+        """
         self._nodes[node].unsynced = unsynced
 
     def _check_recovered(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
@@ -534,7 +543,7 @@ class Watchdog:
             self._first_in[node] = fields["term"]
 
     def _check_begin(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
-        """A term begins with an election: its first node votes for itself at once (Raft, 5.1 and 5.2)."""
+        """Check that the first node to enter a term votes for itself at once (Raft, 5.1 and 5.2)."""
         term = self._first_in.pop(node)
         if event != "boot" and (event, fields.get("for")) != ("vote", node):
             self._object(
@@ -697,7 +706,7 @@ class Watchdog:
             self._object("apply-differs", message, time_ns, node)
 
     def _snapshot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        """The state after one entry is the same on every node, and no snapshot takes a node back."""
+        """Check that a snapshot matches the other nodes' state at its index, and does not take the node back."""
         of, index = self._nodes[node], fields["index"]
         self._check_state(node, time_ns, index, (fields["term"], fields["digest"]))
         if not fields["restored"]:
@@ -717,7 +726,7 @@ class Watchdog:
             self._object("state-differs", message, time_ns, node)
 
     def _check_outcome(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        """Check what a node made of an entry that no other has applied yet."""
+        """Check the outcome that a node reports for an entry that no other node has applied yet."""
         index, outcome = fields["index"], fields["outcome"]
         if index != self.state.index + 1:
             return  # entries were left out

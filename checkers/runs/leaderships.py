@@ -82,9 +82,10 @@ def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
 def _takes_over(
     node: str, leaders: set[str], polls: Sequence[_Poll], *, is_recent: bool, is_old: bool
 ) -> bool:
-    """Return whether a node's claim in the first of these polls counts.
+    """Return whether a node's claim in the first of these polls counts as a change of leader.
 
-    is_recent: it has led, and has said so within QUIET_NS. is_old: it has never denied it since
+    is_recent: the node has led before, and has claimed to lead within QUIET_NS
+    is_old:    it has led before, and has never denied it since
     """
     alone = [leaders.isdisjoint(poll.claims) for poll in polls]
     denied = [node in poll.denials for poll in polls]

@@ -59,7 +59,10 @@ def _anomaly(node: str, match: Mapping[str, Any]) -> Anomaly:
 
 
 def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool]]:
-    """Yield a sentence for each named file that a node never had, and whether no pattern could be looked for in it."""
+    """Yield a sentence for each log file that some node never had, and a flag.
+
+    The flag is true if no node had the file although there were patterns to search it for.
+    """
     for file in dict.fromkeys(file for said in nodes.values() for file in said["files"]):
         named = {node: said for node, said in nodes.items() if file in said["files"]}
         lacking = [node for node, said in named.items() if not said["files"][file]]

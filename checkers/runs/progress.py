@@ -1,8 +1,8 @@
-"""Whether a system went on: another leader took over, clients were served during faults, and after them.
+"""Checks that a system made progress: another leader took over, and clients were served during and after faults.
 
-For systems that tell the harness nothing but who leads. Vacuous if the leader was hit but nobody took over,
-or if no operation succeeded while faults left a majority alone: then the run could not have shown what such
-faults break.
+It is for systems that tell the harness only which node leads. The verdict is vacuous if the leader was hit but no
+other node took over, or if no operation succeeded while faults spared a majority. Such a run could not have shown
+what these faults break.
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ def _only_restarts(fault: FaultWindow) -> bool:
 
 
 def _damages(fault: FaultWindow) -> bool:
-    """Return whether a node may refuse to serve for good after this fault. One that was added anew may not."""
+    """Return whether the fault damaged data, so that a node may never serve again. A node added anew must serve."""
     is_lasting = fault.target != "slow" and "added" not in fault.evidence
     return fault.took_effect and "data" in fault.does.harms and is_lasting
 
@@ -185,7 +185,10 @@ def _leading(history: History, at_ns: int) -> list[str]:
 
 
 def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -> Iterator[str]:
-    """Faults that are shorter than a failover may be over before anyone can be served again."""
+    """Yield a reason if no operation succeeded during any fault that spared a majority.
+
+    Faults shorter than a failover do not count, since they may end before clients can be served again.
+    """
     least_ns = (history.facts.get("failover_s") or 0) * NS_PER_S
     windows = [
         fault
@@ -200,7 +203,7 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
 
 
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
-    """Return the faults that left a majority of each role alone, together with others at the same time."""
+    """Return the faults that spared a majority of each role, counting the nodes that concurrent faults hit too."""
     facts = history.facts
     roles = {} if facts.get("equal_nodes", True) else facts["roles"]
     sizes = Counter(map(roles.get, facts.get("nodes") or ()))

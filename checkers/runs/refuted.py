@@ -67,7 +67,7 @@ def cuts_clients(fault: FaultWindow) -> bool:
 
 
 def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
-    """Keep a proven cut of the clients from standing in for cuts between nodes that held nothing back."""
+    """Yield a reason for each fault that is proven between clients and nodes, but had no effect between nodes."""
     for word in sorted({fault.word for fault in faults if fault.took_effect and cuts_clients(fault)}):
         between = [fault for fault in faults if fault.word == word and not cuts_clients(fault)]
         if between and not any(fault.took_effect for fault in between):
@@ -75,9 +75,9 @@ def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
 
 
 def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> float:
-    """Return when a span ended, or when another fault could start its nodes anew.
+    """Return when a span of silence ended, or the earlier time at which another fault could restart its nodes.
 
-    Routine work, which harms nothing, restarts only nodes that no fault has silenced.
+    Routine work that is not a fault does not count, since it restarts only nodes that no fault has silenced.
     """
     restarts_ns = [
         other.inject_ns
@@ -94,7 +94,10 @@ def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> 
 def _served_meanwhile(
     history: History, fault: FaultWindow, span: Mapping[str, Any], faults: Sequence[FaultWindow]
 ) -> str:
-    """A client that follows redirects may have been served by any node, so it refutes only a fault of all."""
+    """Return a reason if operations succeeded at nodes that the fault should have silenced; otherwise "".
+
+    A client that follows redirects may have been served by any node, so it refutes only a fault that hit all nodes.
+    """
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     hint, nodes = "", None

@@ -51,7 +51,10 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
 
 
 def exposed(fault: FaultWindow) -> tuple[int, float]:
-    """Return from when to when operations meet a fault. A crash at a point happens during its injection."""
+    """Return the start and end of the time in which a fault affects operations.
+
+    A crash at a crash point happens during the injection, so its span includes the injection and the heal.
+    """
     since_ns, until_ns = (
         (fault.inject_ns, fault.healed_ns) if fault.does.at_points else (fault.injected_ns, fault.heal_ns)
     )

@@ -82,7 +82,7 @@ class TransactionColumns:
 
     @property
     def nbytes(self) -> int:
-        """The arrays' size."""
+        """Return the total size of the arrays in bytes."""
         return sum(value.nbytes for value in vars(self).values() if isinstance(value, np.ndarray))
 
     @cached_property

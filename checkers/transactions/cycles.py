@@ -64,7 +64,7 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
 
 
 def _core(graph: Graph, stuck: Collection[int], allowed: int) -> set[int]:
-    """Return the nodes that are left when those that no such link leads to, or from, are taken away."""
+    """Return the nodes left after repeatedly removing those without an incoming or an outgoing `allowed` link."""
     core = set(stuck)
     out: dict[int, list[int]] = {node: [] for node in core}
     into: dict[int, list[int]] = {node: [] for node in core}

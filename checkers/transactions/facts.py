@@ -116,7 +116,7 @@ class _Observer:
         raise NotImplementedError
 
     def finish(self) -> None:
-        """Use what is known once all committed transactions are."""
+        """Derive the facts that depend on knowing all committed transactions."""
 
     def note(self, t: int, j: int, writer: int) -> None:
         """Keep a read of what another transaction wrote."""
@@ -138,7 +138,7 @@ class _Observer:
             self.report("non-repeatable-read", t, j, f"although it had read {before} before")
 
     def unwritten(self, t: int, j: int, version: int) -> None:
-        """Report a read of what no transaction wrote that may have committed."""
+        """Report a read of a value that no other transaction, committed or possibly committed, wrote."""
         value, key = self.value(version), self.key[j]
         writers = self.wrote.get((key, version), [])
         by = [each for each in writers if each != t]
@@ -209,7 +209,11 @@ class _Registers(_Observer):
 
 
 class _Lists(_Observer):
-    """longest: key → the longest read, a micro-operation and its elements; by: version → who appended it."""
+    """The observer for list-append transactions.
+
+    longest: key → its longest read, as a micro-operation and its elements
+    by:      version → the transaction that appended it
+    """
 
     def prepare(self, acknowledged: Sequence[int]) -> None:
         # Where reads may see what never committed, only committed elements are compared.
@@ -285,7 +289,7 @@ class _Lists(_Observer):
         return True
 
     def _check_appends(self, t: int, j: int, elements: list[int]) -> None:
-        """Check that what one transaction appended is there in its order, from the first on."""
+        """Check that a read shows each transaction's appends in their order, starting with its first one."""
         rest: dict[int, Iterator[int]] = {}
         for version in elements:
             by = self.by[version]
@@ -373,8 +377,11 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step
 
 
 def views(facts: Facts) -> Iterator[Step]:
-    """Yield, under models with atomic views, the steps between writers that follow from what a transaction
-    read of one and missed of the other. A target INITIAL means that it missed a write that came before it."""
+    """Yield the steps between writers that a model with atomic views implies.
+
+    If a transaction saw a write of A, but read from B a key that A also wrote, then A comes before B. The target
+    INITIAL means that the transaction read the initial value, and so missed A's write.
+    """
     if not facts.model.includes("monotonic-atomic-view"):
         return
     by: dict[int, list[Read]] = defaultdict(list)

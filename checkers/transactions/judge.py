@@ -120,7 +120,7 @@ class _Judge:
         )
 
     def _fits(self, bytes_a_transaction: int) -> bool:
-        """Return whether the limit of memory is enough, and say so if it is not."""
+        """Return whether the history fits into the memory limit. If not, record that as the reason for an unknown."""
         c, limit = self.columns, self.limits.memory_bytes
         needed = c.nbytes + c.transactions * bytes_a_transaction
         if needed > limit:
@@ -130,7 +130,7 @@ class _Judge:
         return needed <= limit
 
     def _judge(self, facts: Facts) -> list[Anomaly] | None:
-        """Return the anomalies, or None once the outcome says that there are none or that it is unknown."""
+        """Return the anomalies; or None after recording in the outcome that there are none, or that it is unknown."""
         if facts.anomalies:
             return facts.anomalies
         if self.model.rule == "consistent-view":
@@ -170,8 +170,10 @@ class _Judge:
         return None
 
     def _is_decided_serially(self, facts: Facts, found: list[Anomaly]) -> bool:
-        """Look for a serial order whoever wrote what was read. found: what is wrong if it was the likeliest, where
-        that can be told."""
+        """Search for a serial order without assuming which write each read saw. Return whether that decided.
+
+        found: the anomalies if each read saw its most likely writer, where that can be determined
+        """
         c = self.columns
         if not self.model.includes("snapshot-isolation") or min(c.plain.invoked) < 0:
             return False
@@ -205,7 +207,7 @@ class _Judge:
         self._certify(order)
 
     def _certify(self, order: list[tuple[int, bool]]) -> None:
-        """Show the order of the transactions' starts (False) and commits (True), unless it is long."""
+        """Put the order of the starts (False) and commits (True) into the evidence, unless it is too long."""
         c = self.columns
         certificate: dict[str, Any] = {"verified": self.prove}
         commits = [t for t, committed in order if committed]

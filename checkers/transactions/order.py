@@ -61,7 +61,7 @@ class Graph:
         self.trail: list[tuple[int, int]] = []
 
     def link(self, a: int, b: int, step: Step | None) -> None:
-        """Add a link without a look at the places."""
+        """Add a link without checking or updating the topological order."""
         self.out[a].append((b, step))
         self.into[b].append(a)
         self.trail.append((a, b))

@@ -79,7 +79,7 @@ class Search:
         return t * self.width + self.width - 1
 
     def ends(self, step: Step) -> tuple[int, int]:
-        """Return the nodes that a step leads from and to: a read is of its transaction's start."""
+        """Return the two nodes that a step links. A transaction reads at its start and writes at its commit."""
         if step.relation == RW:
             return self.start(step.source), self.commit(step.target)
         return self.commit(step.source), self.start(step.target)
@@ -102,8 +102,10 @@ class Search:
                 graph.link(moment - 1, moment, None)
 
     def _times(self) -> list[tuple[list[int], list[int]]]:
-        """Return the committed transactions by the moments between them: those that had returned, and those
-        that were invoked next."""
+        """Return the moments that give the real-time order of the committed transactions.
+
+        Each is a pair: the transactions that returned just before it, and those that were invoked just after it.
+        """
         events = [(self.invoked[t], 1, t) for t in self.facts.committed if self.invoked[t] >= 0]
         events += [(self.returned[t], 0, t) for t in self.facts.committed if self.returned[t] != NEVER]
         moments: list[tuple[list[int], list[int]]] = []
@@ -117,7 +119,7 @@ class Search:
         return moments
 
     def sessions(self) -> Iterator[Step]:
-        """Yield each process' order, unless real time tells it."""
+        """Yield the steps that keep each process' transactions in order, unless real time already implies them."""
         facts = self.facts
         time = facts.model.time
         if time != PROCESS and not (time == REALTIME and min(self.invoked, default=0) < 0):
@@ -134,8 +136,7 @@ class Search:
         return self.invoked[t] if self.invoked[t] >= 0 else self.returned[t]
 
     def _hints(self) -> list[int]:
-        """Return when each node's moment probably was, twice as a position in the history: in the middle of
-        its transaction."""
+        """Estimate when each node took effect: in the middle of its transaction, as twice a position in the history."""
         hints = [0] * len(self.graph.out)
         for t in self.facts.committed:
             began, ended = self._began(t), self.returned[t]
@@ -188,7 +189,7 @@ class Search:
         return [(t, committed) for _, t, committed in sorted(events)]
 
     def _resolve(self, clash: Clash, refuted: dict[int, Cycle]) -> Cycle | None:
-        """Take one of the alternatives that are left. Return why not if there is none."""
+        """Add one of the alternatives that close no cycle. If none is left, return the cycle that shows why."""
         left = []
         for number, step in enumerate(clash.alternatives):
             if number not in refuted:

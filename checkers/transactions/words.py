@@ -31,7 +31,7 @@ def named(c: TransactionColumns, transaction: int) -> str:
 
 
 def _key(c: TransactionColumns, key: int) -> str:
-    """Return a key's name; that of a number, which could be a value, is such as "key 3"."""
+    """Return a key's name for a message. A number is shown as "key 3", so that it is not mistaken for a value."""
     name = c.key_name(key)
     return f"key {name}" if isinstance(name, int) else shown(name)
 
@@ -118,7 +118,7 @@ def _flat(cycle: Cycle) -> Iterator[Step]:
 
 
 def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
-    """Return such as "T1 (#2) comes before T2 (#4): …; but T2 comes before T1: …"."""
+    """Describe a cycle, such as "T1 (#2) comes before T2 (#4): …; but T2 comes before T1: …"."""
     if cycle.cases:
         return _cases_in_words(c, cycle)
     if cycle.steps[0].target == INITIAL:

@@ -1,4 +1,4 @@
-"""Lists, sets and texts that are read whole: something is missing, or there that cannot be.
+"""Explains reads of a whole list, set or text that lack an element or show an impossible one.
 
 Every condition is checked against all operations of the object, not only those of the core.
 """
@@ -72,7 +72,7 @@ def _lost(scene: Scene, read: Operation) -> Iterator[Told]:
 
 
 def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Told]:
-    """Elements that were appended once each, in another order than that of their appends."""
+    """Yield a contradiction where a read shows elements, each appended once, against the order of their appends."""
     single = [appends[e][0] for e in _elements(read) if len(appends.get(e, ())) == 1]
     latest = list(accumulate(single, _later))
     for (earlier, _), op in zip(pairwise(latest), single[1:], strict=True):
@@ -147,7 +147,7 @@ class _Look:
         return sorted(self.op.result, key=repr)
 
     def has(self, element: Any) -> bool | None:
-        """None where it did not look for it."""
+        """Return whether the operation saw the element; None if it did not ask about that element."""
         if self.op.f == "read":
             return element in self.op.result
         return bool(self.op.result == (element, True)) if self.op.argument == element else None
@@ -192,7 +192,10 @@ def _missing(
 
 
 def _two_looks(one: _Look, two: _Look, removes: dict[Any, list[Operation]]) -> Iterator[Told]:
-    """Of elements that nobody removed, each saw one that the other did not; or the later saw less."""
+    """Yield a contradiction if the later read lost an element, or if each read saw one that the other did not.
+
+    Only elements that no operation can have removed by then count.
+    """
     until = max(one.op.returned, two.op.returned)
     only: list[Any] = []
     for look, other in ((one, two), (two, one)):
@@ -220,7 +223,7 @@ def _two_looks(one: _Look, two: _Look, removes: dict[Any, list[Operation]]) -> I
 
 
 def texts(scene: Scene) -> Iterator[Told]:
-    """Texts on a kv key: what was appended is gone, or what is there nobody wrote."""
+    """Yield contradictions for a text on a kv key: an appended part is gone, or a part was never written."""
     parts = {text for op in scene.operations if isinstance(text := _written(op), str) and text}
     for get in scene.returned("get", "read"):
         if isinstance(get.result, str) and not _adds_up(get.result, parts):

@@ -63,8 +63,7 @@ class _Container:
         ]
 
     def still_there(self, element: Any, rank: int) -> str:
-        """How it is known that a single element, once brought, was not taken before the rank; empty where it
-        is not known."""
+        """Say why an element that was put in once cannot have been taken before the rank; "" if it may have been."""
         takers = self.takers.get(element, [])
         if takers:
             first = takers[0]

@@ -19,15 +19,18 @@ KIND = "not-linearizable"
 
 @dataclass(frozen=True)
 class Impasse:
-    """blocked: the first operation to return that no order explains; states: all that the object may have
-    been in when it had to take effect."""
+    """The point that no order of the operations gets past.
+
+    blocked: the first operation to return that no order explains
+    states:  all states that the object may have been in when that operation had to take effect
+    """
 
     blocked: Operation
     states: Sequence[Any]
 
 
 def told(scene: Scene, operations: Sequence[Operation]) -> Told:
-    """operations: the whole core, in order of invocation."""
+    """Explain a contradiction by its impasse. `operations` is the whole core, in order of invocation."""
     impasse = find(scene.model, operations)
     if impasse is None:
         return Told(
@@ -59,10 +62,10 @@ def _state(model: Model, state: Any) -> str:
 
 
 def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
-    """None where the operations have an order, or too many to tell.
+    """Return the impasse of the operations; None if they have a valid order, or too many orders to try.
 
-    A search as wide as all orders at once (Lowe, "Testing for linearizability", 2017, just in time): at every
-    return, all ways to have had that operation take effect by then.
+    This is a breadth-first search with just-in-time linearization (Lowe, "Testing for linearizability", 2017).
+    At each return it keeps all configurations in which the returning operation has taken effect.
     """
     if len(operations) > _MOST_OPERATIONS:
         return None
@@ -94,7 +97,7 @@ def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
 
 
 def _returns(operations: Sequence[Operation]) -> Iterator[tuple[int, list[int]]]:
-    """Every return in order of time, with all that had begun by then."""
+    """Yield the position of each returning operation in order of time, with all operations invoked by then."""
     returned = sorted((op.returned, at) for at, op in enumerate(operations) if not op.crashed)
     for rank, at in returned:
         yield at, [other for other, op in enumerate(operations) if op.invoked < rank]

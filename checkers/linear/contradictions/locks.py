@@ -29,7 +29,7 @@ def mutex(scene: Scene) -> Iterator[Told]:
 
 
 def _counted(scene: Scene) -> Iterator[Told]:
-    """Acquires and releases take turns, so neither can get ahead of the other by more than the first."""
+    """Yield a contradiction where releases outnumber acquires, or acquires lead releases by more than one."""
     functions = ("acquire", "release")
     begins = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
     ends = {f: sorted(op.returned for op in scene.operations if op.f == f) for f in functions}

@@ -27,12 +27,12 @@ def numbers(scene: Scene) -> Iterator[Told]:
 
 
 def _seen(op: Operation) -> Any:
-    """The number that an operation found."""
+    """Return the counter's value as a read or a fetch-add saw it."""
     return op.result[1] if op.f == "fetch-add" else op.result
 
 
 class _Sums:
-    """The sum of the amounts whose ranks are below one."""
+    """Prefix sums of (rank, amount) pairs, which give the total of the amounts before any rank."""
 
     def __init__(self, amounts: Sequence[tuple[int, int]]) -> None:
         ordered = sorted(amounts)

@@ -1,5 +1,6 @@
-"""Registers: what was read or replaced cannot have been there then.
- Every condition is checked against all operations of the object, not only those of the core, so that what is
+"""Explains operations that read or replaced a value which the register cannot have held at that time.
+
+Every condition is checked against all operations of the object, not only those of the core, so that what is
 said of a value is true of the whole history.
 """
 
@@ -42,16 +43,16 @@ def registers(scene: Scene) -> Iterator[Told]:
 
 @dataclass(frozen=True)
 class _Appended:
-    """Some text that an append left."""
+    """A placeholder for the unknown text that an append left in the register."""
 
     index: int
 
 
 class Values:
-    """What all operations on one register wrote and saw.
+    """The values that all operations on one register wrote and saw.
 
-    On a kv key nil and "" are one value, and a text may be put together by appends. A text that ends in none
-    that was ever appended was not, and nothing is said of any other.
+    On a kv key, nil and "" are the same value, and appends may build a text. A text that does not end in any
+    appended text was not built that way. Nothing is claimed about other texts.
     """
 
     def __init__(self, scene: Scene) -> None:
@@ -177,7 +178,7 @@ def _stale(values: Values, observer: Operation, makers: list[Operation]) -> Iter
 
 
 def _back(values: Values) -> Iterator[Told]:
-    """Of two observers, the later one saw the earlier value."""
+    """Yield a contradiction where the later of two operations saw the older value."""
     for late in values.observers:
         old = values.seen(late)
         makers = [op for op in values.makers.get(old, ()) if op.invoked < late.returned]
@@ -200,7 +201,7 @@ def _back(values: Values) -> Iterator[Told]:
 
 
 def _replaced(values: Values, late: Operation) -> Iterator[Told]:
-    """A cas replaced the only one there was of a value that was seen later."""
+    """Yield a contradiction if `late` saw a value that was written only once, after a cas had replaced it."""
     value = values.seen(late)
     if not values.once(value):
         return
@@ -247,8 +248,11 @@ def _back_and_forth(values: Values) -> Iterator[Told]:
 
 @dataclass(frozen=True)
 class _Stay:
-    """Of a value that came only once: the operation that returned first and the one that was invoked last of
-    those that wrote or saw it. first is None for what was there at first."""
+    """The span during which the register must have held a value that was written only once.
+
+    first: the first to return of the operations that wrote or saw the value; None for the initial value
+    last:  the last of them to be invoked
+    """
 
     value: Any
     first: Operation | None
@@ -268,8 +272,11 @@ class _Stay:
 
 
 def _overlapping(values: Values) -> Iterator[Told]:
-    """Gibbons and Korach's zones (1997): a value that came only once was there from the first return to the
-    last invocation of those that had to do with it."""
+    """Yield a contradiction where the register must have held two values at once.
+
+    These are Gibbons and Korach's zones (1997): a value that was written only once was held from the first return
+    to the last invocation of the operations that wrote or saw it.
+    """
     concerned = {values.seen(op) for op in values.observers} | {
         values.left(op) for op in values.core if values.changes(op)
     }
@@ -293,7 +300,7 @@ def _overlapping(values: Values) -> Iterator[Told]:
 
 
 def _stay(values: Values, value: Any) -> _Stay | None:
-    """None where the value came more than once, or may never have come."""
+    """Return the span during which a value was held; None if it was written more than once, or perhaps never."""
     seers = values.seers.get(value, [])
     makers = values.makers.get(value, [])
     if not values.once(value) or (not seers and all(op.crashed for op in makers)):
@@ -325,8 +332,10 @@ def _no_room(values: Values, long: _Stay, short: _Stay) -> Told:
 
 
 def _missed(values: Values) -> Iterator[Told]:
-    """A cas found another value than it expected, while no other can have been there. To a cas on a kv key
-    nil and "" are two."""
+    """Yield a contradiction where a cas failed although the register can only have held the expected value.
+
+    A cas on a kv key treats nil and "" as different values.
+    """
     for miss in (op for op in values.core if op.f == "miss" and not op.crashed):
         value = miss.argument[0]
         if values.of(value) != value or values.ambiguous(value):

@@ -27,8 +27,12 @@ FEW = 500
 
 @dataclass(frozen=True)
 class Scene:
-    """model: the object's;  operations: all of them;  core: those that contradict each other, by
-    invocation."""
+    """The input for explaining a contradiction in one object.
+
+    model:      the object's model
+    operations: all of its operations
+    core:       those that contradict each other, in order of invocation
+    """
 
     model: Model
     operations: Sequence[Operation]
@@ -65,12 +69,12 @@ def _elements(values: Collection[Any]) -> str:
 
 
 def named(op: Operation) -> str:
-    """Return such as "write #8 (value 2)": 8 is the index of its invocation in the history."""
+    """Name an operation, such as "write #8 (value 2)": 8 is the index of its invocation in the history."""
     return _named(op, [])
 
 
 def by(op: Operation) -> str:
-    """Return such as "write #8 (value 2, process 3)"."""
+    """Name an operation and its process, such as "write #8 (value 2, process 3)"."""
     return _named(op, [f"process {op.process}"] if op.index >= 0 else [])
 
 
@@ -86,7 +90,7 @@ def _named(op: Operation, about: list[str]) -> str:
 
 
 def did(op: Operation) -> str:
-    """Return such as "read #12 (process 3) returned 1"."""
+    """Describe an operation and its result, such as "read #12 (process 3) returned 1"."""
     if op.crashed:
         return f"{by(op)} never returned"
     if op.f == "miss":
