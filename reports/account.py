@@ -26,7 +26,7 @@ class Status(StrEnum):
 
 
 class Effect(StrEnum):
-    """What the untried cases of an entry do to a search that found nothing."""
+    """The effect of an entry's untried cases on the result of a search that found no failure."""
 
     # They need no trial: they equal a case that was tried, or do not apply.
     NONE = "none"
@@ -67,7 +67,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Count:
-    """The cases of one unit. known = tried + equivalent + missed"""
+    """The numbers of cases in one unit, where known = tried + equivalent + missed."""
 
     unit: str
     known: int
@@ -89,11 +89,11 @@ class Account:
         return iter(self._entries.values())
 
     def add(self, unit: str, case: object, size: int = 1, effect: Effect = Effect.INCOMPLETE) -> None:
-        """Enter a case that the search knows of, unless it has an entry. effect: if it is never reached"""
+        """Register a case as not yet tried, unless it has an entry. `effect` applies if the search never reaches it."""
         self._entries.setdefault((unit, str(case)), Entry(unit, str(case), size, effect=effect))
 
     def tried(self, unit: str, case: object, size: int | None = None) -> None:
-        """Note that a case was tried and checked. size: by default, that of its entry"""
+        """Record that a case was tried and checked. `size` defaults to the size of its existing entry."""
         size = size or self._size(unit, case)
         self._put(Entry(unit, str(case), size, size, ""))
 
@@ -113,11 +113,11 @@ class Account:
         self._put(Entry(unit, str(case), size or self._size(unit, case), 0, reason, effect))
 
     def enter(self, entry: Entry) -> None:
-        """Take over an entry of another account."""
+        """Copy an entry from another account."""
         self._put(entry)
 
     def select(self, unit: str, cases: Iterable[_Case], why_not: Callable[[_Case], str]) -> list[_Case]:
-        """Enter the cases, and return those against which `why_not` gives no reason."""
+        """Register all cases, and return those to try. `why_not` returns the reason to leave a case out, or ""."""
         chosen = []
         for case in cases:
             if reason := why_not(case):
@@ -150,14 +150,14 @@ class Account:
         return any(it.tried for it in self) and not any(it.is_gap for it in self)
 
     def validity(self, unit: str, *, allow_gaps: bool = False) -> Validity:
-        """Return the verdict of a search that found nothing. unit: of which a case must have been tried"""
+        """Return the verdict of a search that found no failure. It is vacuous if no case of `unit` was tried."""
         if not self.count(unit).tried:
             return Validity.VACUOUS
         blocked = any(it.is_gap and it.effect is Effect.UNKNOWN for it in self)
         return Validity.UNKNOWN if blocked and not allow_gaps else Validity.YES
 
     def gaps(self, *effects: Effect, most_named: int = 3) -> list[str]:
-        """Return a sentence for each reason why cases are missing. effects: by default, all gaps"""
+        """Return a sentence for each reason why cases are missing. With `effects`, only gaps with those count."""
         groups: dict[tuple[str, str], list[Entry]] = defaultdict(list)
         for entry in self:
             if entry.is_gap and (not effects or entry.effect in effects):

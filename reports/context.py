@@ -22,10 +22,11 @@ _SEEN_WITHIN_NS = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The time in which data was lost. since: what happened to the data at its start, "last seen" or "written".
+    """The span of time in which data was lost.
 
-    written_ns: when its write began, if it was seen later. A node that has the only copy may show it long after the
-        fault that dooms it
+    since:      what happened to the data at the start of the span: "last seen" or "written"
+    written_ns: when its write began, if it was seen later. A node with the only copy may still return the data long
+        after the fault that causes the loss
     """
 
     start_ns: int
@@ -74,7 +75,7 @@ def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
 
 
 def cause_since_ns(measured: Measured, loss: Loss) -> int:
-    """Return from when on to show what led to a loss: from the write, unless a fault began after the last read."""
+    """Return the earliest time to show for a loss: the write, or the last read if a fault began after that read."""
     began = any(loss.start_ns <= fault.inject_ns <= loss.end_ns for fault in measured.faults)
     return loss.start_ns if began or loss.written_ns is None else loss.written_ns
 

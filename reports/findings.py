@@ -158,15 +158,19 @@ def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[Finding]:
     nodes_failed = any(_layer(*one) == 0 for one in anomalies)
 
     def explains(cause: _One, result: _One) -> bool:
-        """Keep the data of different workloads apart. A node that is stuck is one finding for all of them."""
+        """Return whether the cause explains the result.
+
+        Findings about data never explain those of another workload. A stuck node is one finding for all workloads.
+        """
         apart = source[id(cause[1])].workload != source[id(result[1])].workload and _layer(*result) < 2
         return not apart and _explains(cause, result, known_ns)
 
     def known_ns(one: _One) -> float:
-        """Return when an anomaly showed: for what clients saw, when the last of its operations completed.
+        """Return when an anomaly became visible. For one that clients saw, that is when its last operation completed.
 
-        Three show last: a lost write, which may be lost at any time after it completed; a stale answer to the
-        simulator's own reads; and where nodes broke a rule, a contradiction to the log that they ended with."""
+        Three kinds sort last: a lost write, which may have been lost at any time after it completed; a stale answer to
+        the simulator's own reads; and, if nodes broke a rule, a contradiction to the log that they ended with.
+        """
         checker, anomaly = one
         if anomaly.kind == "stale-answer" and not anomaly.ops:
             return float("inf")
@@ -201,7 +205,7 @@ def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[Finding]:
 
 
 def _put_root_first(anomalies: list[_One]) -> None:
-    """Put what brought the first anomaly about before it."""
+    """Move the root cause of the first anomaly, if the list has one, to the front."""
     first = anomalies[0][1] if anomalies else None
     for at, (_, anomaly) in enumerate(anomalies):
         if (
@@ -224,7 +228,7 @@ def counted(verdicts: Sequence[Verdict]) -> int:
 
 
 def _layer(checker: str, anomaly: Anomaly) -> int:
-    """Return 0 for a rule inside the nodes, 1 for what clients see, 2 for time."""
+    """Return 0 for a broken rule inside the nodes, 1 for an anomaly that clients see, and 2 for one of timing."""
     if anomaly.kind == FAILED_CHECK:
         return 1
     if checker in _OF_TIME or anomaly.kind in _OF_TIME:
@@ -235,7 +239,7 @@ def _layer(checker: str, anomaly: Anomaly) -> int:
 
 
 def _explains(cause: _One, result: _One, known_ns: Callable[[_One], float]) -> bool:
-    """Return whether the cause showed first and is not further from the nodes' logs than the result."""
+    """Return whether `cause` is a known root of `result`, or showed no later and in the same or a lower layer."""
     if cause[0] != result[0] and FAILED_CHECK in (cause[1].kind, result[1].kind):
         return False  # nothing is known about what a user's check depends on
     if cause[1].kind in _ROOTS.get(result[1].kind, ()):

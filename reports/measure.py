@@ -225,8 +225,11 @@ def all_events(history: History) -> list[dict[str, Any]]:
 
 @dataclass(frozen=True, slots=True)
 class Bin:
-    """A stretch of time with what completed in it: how many of each type, and latencies in nanoseconds of
-    the ok ones at 50, 95 and 99 per cent (empty where there were none)."""
+    """An interval of time, with figures about the operations that completed in it.
+
+    counts:      their number by type
+    percentiles: the 50th, 95th and 99th percentile of the latency of the ok ones, in ns; empty if there were none
+    """
 
     start_ns: int
     end_ns: int

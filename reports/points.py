@@ -19,8 +19,8 @@ _MOST_ROWS = 500
 def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost: bool) -> FaultWindow | None:
     """Return the crash at a point that most plausibly caused an anomaly; None if another fault is more plausible.
 
-    Of the restarts between its operations, that is the one of the most nodes: the first if data was lost, else the
-    last. Without such a restart, it is the last fault before the anomaly.
+    Among the restarts between the anomaly's operations, choose the one that hit the most nodes. If several did, choose
+    the first for lost data, and otherwise the last. Without such a restart, choose the last fault before the anomaly.
     """
     before = [fault for fault in faults if fault.inject_ns <= until_ns and fault.nodes]
     between = [fault for fault in before if _restarts(fault) and since_ns <= (fault.healed_ns or until_ns)]

@@ -24,8 +24,10 @@ _MOST_OF_NAME = 48
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """An operation or event of an anomaly, as texts. kind: an operation's outcome, "event", or "before" for what a node
-    had become."""
+    """An operation or event of an anomaly, as texts.
+
+    kind: an operation's outcome, "event", or "before" for an earlier change of a node that gives context
+    """
 
     start_ns: int
     end_ns: int | None
@@ -44,7 +46,7 @@ def time_of(anomaly: Anomaly) -> float:
 
 
 def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
-    """Return where nodes shortly before deleted the entry that an anomaly is about."""
+    """Return rows for the events, shortly before an anomaly, in which nodes deleted the entry that it is about."""
     index = next(iter(log_indices(anomaly)), 0)
     held, found = set(), []
     for event in measured.events if index else ():
@@ -62,8 +64,10 @@ def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
 def changes_before(
     measured: Measured, anomaly: Anomaly, nodes: Sequence[str], ns: int, most: int
 ) -> list[Row]:
-    """Return how the concerned nodes and the leaders last changed, if that was shortly before: a new role, a restart or
-    a restored snapshot."""
+    """Return rows for the last change of each given node and each leader, if it was shortly before the anomaly.
+
+    A change is a new role, a restart or a restored snapshot.
+    """
     concerned = {*nodes, *(node for node, _ in leaders_at(measured, ns))}
     last = {
         event["node"]: event

@@ -73,9 +73,11 @@ _DEFAULTS = frozenset(
 
 
 class Secrets:
-    """What looks like a secret, and the secret values in the environment and in a system's class and roles.
+    """A filter that hides secrets in text.
 
-    values: those that are hidden wherever they occur, in each spelling, the longest first
+    It hides whatever looks like a secret, and the secret values in the environment and in a system's class and roles.
+
+    values: the values that are hidden wherever they occur, in each spelling, the longest first
     """
 
     def __init__(self, system: object = None) -> None:
@@ -152,7 +154,7 @@ def _stars(secret: str) -> str:
 
 
 def _is_evidence(found: re.Match[str]) -> bool:
-    """Return whether an ambiguous name is followed by a number, a short value or a sentence."""
+    """Return whether a match is not a secret: an ambiguous name followed by a number, a short value or a sentence."""
     if not found.groupdict().get("ambiguous"):
         return False
     last = found.lastindex or 0

@@ -19,8 +19,12 @@ _Event = dict[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """From start_ns to end_ns, `state` held: for a node follower, candidate, leader, up or down, with its term
-    where it has one; for a fault on a node paused or touched; for a worker what its leader said of it."""
+    """An interval from start_ns to end_ns in which a node or worker was in one state.
+
+    state: for a node: follower, candidate, leader, up or down. For a fault on a node: paused or touched. For a worker:
+           what the leader reported about it
+    term:  the node's term, if it has one
+    """
 
     start_ns: int
     end_ns: int

@@ -192,7 +192,7 @@ def _described(call: Call) -> str:
 
 
 def _around_repeat(read: Any) -> str:
-    """Describe what was read. A long list that has an element twice is shortened around both, since they matter."""
+    """Describe a read's result. If a long list has a duplicate, shorten it so that both copies stay visible."""
     if isinstance(read, list) and len(read) > _LONG_READ:
         seen: dict[int | str, int] = {}
         for at, element in enumerate(read):
@@ -203,7 +203,7 @@ def _around_repeat(read: Any) -> str:
 
 
 def _is_of_log(asked: list[Any]) -> bool:
-    """Return whether a value is a list of sends and polls; two of them are no key and its argument."""
+    """Return whether a value is a list of sends and polls. Two of these must not be mistaken for [key, argument]."""
     return all(isinstance(micro, list) and micro[:1] in (["send"], ["poll"]) for micro in asked)
 
 

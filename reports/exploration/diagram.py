@@ -90,7 +90,10 @@ def diagram(messages: Sequence[Message], unit: str = "exchange", roles: Sequence
 
 
 def _idle(messages: Sequence[Message]) -> set[int]:
-    """Return the exchanges that only repeat a poll. The first of each name after a fault shows that polls go on."""
+    """Return the exchanges that only repeat a poll.
+
+    The first one of each name after a fault is not among them, since it shows that polling continues.
+    """
     idle, since_fault = set(), None
     for it in messages:
         name = it.source, it.target, it.label

@@ -1,4 +1,4 @@
-"""What a judgement by the stores has found."""
+"""The findings of an exploration that is judged by the contents of the system's stores."""
 
 from __future__ import annotations
 
@@ -45,7 +45,10 @@ class Finding:
 
     @property
     def names(self) -> list[str]:
-        """Return a name for each table. Each marks it as known, since the trials decide which is the first."""
+        """Return one name for each table that differs.
+
+        Any of these names marks the finding as known, since it depends on the trials which table comes first.
+        """
         return [
             ":".join(filter(None, (self.rule, self.subject, table, self.kind)))
             for table in self.tables or [""]
@@ -56,5 +59,8 @@ class Finding:
         return self.names[0]
 
     def is_like(self, other: Finding) -> bool:
-        """Tell whether two are one defect. A fault at each of its steps leaves other tables, but these sets overlap."""
+        """Return whether two findings are the same defect, which is when they share a name.
+
+        Faults at different steps of one defect leave different sets of tables wrong, but these sets overlap.
+        """
         return bool({*self.names} & {*other.names})

@@ -1,4 +1,4 @@
-"""The result of exploring actions without assertions, and its words."""
+"""The result of exploring actions without assertions, and the text that reports it."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ _MOST_ROWS, _MOST_STEPS = 6, 24
 
 @dataclass(slots=True)
 class CaseResult:
-    """One action under faults, or one race.
+    """The result for one action under faults, or for one race.
 
-    changes: the tables that it changes without faults. problem: why it is unknown or vacuous
+    changes: the tables that it changes without faults
+    problem: why it is unknown or vacuous
     """
 
     name: str
@@ -46,10 +47,11 @@ class CaseResult:
 
 @dataclass(repr=False)
 class Judgement(Exploration):
-    """All trials of some cases, judged by the stores.
+    """All trials of some cases, judged by the contents of the stores.
 
-    notes: the differences that were excused, and what else is worth knowing. masks: the values that vary
-    is_recorded: whether a recording chose the cases, so that one which changes nothing is no mistake of the user's
+    notes:       the differences that were excused, and other remarks
+    masks:       the values that vary from run to run
+    is_recorded: whether a recording chose the cases. Then a case that changes nothing is not the user's mistake
     """
 
     cases: list[CaseResult] = field(default_factory=list)
@@ -92,13 +94,13 @@ class Judgement(Exploration):
 
     @property
     def failures(self) -> list[Trial]:
-        """Return the trials of the findings that are not known."""
+        """Return the failed trials of the findings that are not marked as known."""
         names = {name for it in self.new_findings for name in it.trials}
         return [it for it in self.having(Outcome.FAIL) if f"{it.case}: {it.name}" in names]
 
     @property
     def idle_cases(self) -> list[CaseResult]:
-        """Return the vacuous cases, but for those whose actions were judged in another one, as a read is in a race."""
+        """Return the vacuous cases, except those whose actions another case judged, such as a read in a race."""
         judged = {name for it in self.cases if it.validity is not Validity.VACUOUS for name in it.actions}
         return [it for it in self.cases if it.validity is Validity.VACUOUS and not {*it.actions} <= judged]
 

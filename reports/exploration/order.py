@@ -19,12 +19,14 @@ REPLAYS = 300
 
 @dataclass(slots=True)
 class Step:
-    """One request of an actor, or without a link, another moment at which the actor went on.
+    """One request of an actor. A step without a link is some other moment at which the actor continued.
 
-    is_switch: whether another actor was stopped for it. waited: whether it waited in the server, as for a lock
-    is_wake:   whether it only shows the end of such a wait. An order does not count it
-    is_slow:   whether it is the arrival of a slow reply. at_once: whether it was released at once with the next
-    has_job:   whether it is of a worker that a server has woken from its wait for a job, and so is no idle poll
+    is_switch: whether another actor was stopped for it
+    waited:    whether it waited in the server, for example for a lock
+    is_wake:   whether it only marks the end of such a wait. An order does not count it
+    is_slow:   whether it is the arrival of a slow reply
+    at_once:   whether it was released together with the next step
+    has_job:   whether a server woke this worker from its wait for a job, so that the step is not an idle poll
     """
 
     actor: str
@@ -49,7 +51,7 @@ def split_turn(turn: str) -> tuple[str, str]:
 
 
 def spell_order(actors: Iterable[str]) -> str:
-    """Return the short form of a row of turns. In "A:2~", the mark belongs to the second step."""
+    """Return the short form of a sequence of turns. In "A:2~", the mark belongs to A's second step."""
     rows: list[tuple[str, int, str]] = []
     for actor, mark in map(split_turn, actors):
         before = rows.pop()[1] if rows and rows[-1][::2] == (actor, "") else 0
@@ -58,7 +60,7 @@ def spell_order(actors: Iterable[str]) -> str:
 
 
 def parse_order(text: str) -> list[str]:
-    """Read what `spell_order` wrote. Raises ValueError."""
+    """Parse the short form that `spell_order` returns. Raises ValueError."""
     rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&]?)", it) for it in str(text).split()]
     if not isinstance(text, str) or not all(rows):
         raise ValueError(f'{text!r:.80} is no order; expected actors and their steps, such as "A:2 B:5 A:3"')
@@ -66,9 +68,9 @@ def parse_order(text: str) -> list[str]:
 
 
 def overlaps(steps: Sequence[Step]) -> bool:
-    """Tell whether an actor took a step between two of another's, or at once with one.
+    """Return whether an actor took a step between two steps of another actor, or at the same time as one.
 
-    A worker that found no work counts only where it asked for the job that another worker had under way.
+    A worker that found no work counts only if it asked for the job that another worker was working on.
     """
     work = [(at, it) for at, it in enumerate(steps) if it.link and (len(it.actor) == 1 or not _is_idle(it))]
     last = {it.actor: at for at, it in work}
@@ -82,7 +84,10 @@ def overlaps(steps: Sequence[Step]) -> bool:
 
 
 def is_serial(steps: Sequence[Step]) -> bool:
-    """Tell whether only functions took steps, one after another. A worker's steps could have come at other moments."""
+    """Return whether the actors are all functions and ran one after another.
+
+    An order with a background worker is never serial, since its steps could have come at other moments.
+    """
     return all(len(it.actor) == 1 for it in steps) and not overlaps(steps)
 
 

@@ -108,7 +108,7 @@ class Point:
 
     @staticmethod
     def parse(text: str) -> Point | None:
-        """Read what `str` wrote."""
+        """Parse the text that `str(point)` returns; None if the text is not a point."""
         if THEN in text:
             first, second = map(Point.parse, text.split(THEN, 1))
             is_pair = first and second and not (second.then or second.first_run or second.later)
@@ -192,7 +192,7 @@ class Trial:
 
 
 class _Gaps:
-    """A field of `Exploration` that shows the gaps of one effect, and keeps them in the account."""
+    """A descriptor for a field of `Exploration`. It reads and writes the account's gaps that have one effect."""
 
     def __init__(self, effect: Effect) -> None:
         self._effect = effect
@@ -314,7 +314,7 @@ class Exploration:
             self.account.tried(unit, trial.name)
 
     def assume(self, *sentences: str) -> None:
-        """Enter what the search takes for granted. That is no gap, since no search can do without it."""
+        """Record the search's assumptions in the account. They are not gaps, since every search needs them."""
         for sentence in sentences:
             self.account.leave_out(ASSUMPTIONS, sentence, sentence, Effect.NONE)
 

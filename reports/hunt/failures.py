@@ -44,7 +44,10 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
 
 
 def _likeliest(run: Run, finding: Finding, before: Mapping[int, str]) -> int | None:
-    """Return the last fault before a finding. Of lost data, prefer the last that ended nodes since it was written."""
+    """Return the step of the fault that most likely caused a finding: the last one before it.
+
+    For lost data, prefer the last fault that killed nodes after the data was last known to exist.
+    """
     loss = finding.loss
     ending = [
         fault.step

@@ -51,14 +51,14 @@ class Case:
 
     @property
     def repeats(self) -> list[bool]:
-        """Return for each repeat that ran to its end whether the failure came back."""
+        """Return, for each repeat that ran to its end, whether the failure occurred again."""
         ended = [it for it in self.follow_ups if it.ending not in ("cut", "dropped")]
         return [self.shows_in(it) for it in ended if it.attempt.purpose == "repeat"]
 
 
 @dataclass
 class Group:
-    """A finding: the cases that one name explains. The first case has given the name."""
+    """One finding of a hunt: all cases that one name covers. The name is that of the first case."""
 
     name: Name
     cases: list[Case]
@@ -91,9 +91,10 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
 
 
 def _explains(shrunk: Case, other: Case) -> bool:
-    """Return whether a shrunk case may be the cause of one that still has faults of several kinds in its name.
+    """Return whether a shrunk case may explain another case, whose name still has several kinds of fault.
 
-    That one has no exact name yet: its crash point may be chance, and one of its faults may include the needed one.
+    The other case has no exact name yet. Its crash point may be a coincidence, and one of its faults may include the
+    fault that is needed.
     """
     name, mixed = shrunk.failure.name, other.failure.name
     if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:
@@ -118,5 +119,5 @@ def _cases(outcomes: Sequence[Outcome]) -> list[Case]:
 
 
 def _conditions(name: Name) -> tuple[int, bool]:
-    """Return a key by which a name sorts before those that it covers."""
+    """Return a sort key that puts a general name before the more specific names that it covers."""
     return len({*name.faults} - {NO_FAULT}), bool(name.place)

@@ -99,16 +99,17 @@ class Mix(Struct, frozen=True):
         return tuple(shape for shape in has if has[shape])
 
     def without(self, *shapes: str) -> Mix:
-        """Return this mix without these shapes."""
+        """Return a copy of this mix in which these shapes are reset to those of a plain run."""
         plain, fields = Mix("", (), 0), [SHAPE_FIELDS[it] for it in shapes if it in self.shapes]
         return structs.replace(self, **{field: getattr(plain, field) for field in fields})
 
 
 class Attempt(Struct, frozen=True):
-    """A run to make.
+    """A run that the hunt has planned.
 
     of:       the number of the failing run that it repeats or shrinks
-    schedule: None: drawn. times: how often the run goes through it
+    schedule: the faults to inject; None if they are drawn at random
+    times:    how often the run goes through the schedule
     rechecks: the number of a doubted run, which it repeats while no other cluster runs
     """
 
@@ -122,9 +123,10 @@ class Attempt(Struct, frozen=True):
 
 
 class Failure(Struct, frozen=True):
-    """A violation.
+    """A violation that one run found.
 
-    schedule: the faults that began before it showed. blamed: the likeliest one's number
+    schedule: the faults that began before it showed
+    blamed:   the step number of the fault that most likely caused it
     workload: which of the run's workloads showed it; "" if the run as a whole did
     """
 
@@ -199,7 +201,10 @@ class Outcome(Struct, tag="run", omit_defaults=True):
 
     @property
     def faults_tried(self) -> tuple[str, ...]:
-        """Return the nemeses that took effect, if the run was judged. Faults that overlap pass only if all did."""
+        """Return the nemeses that took effect, if the run was judged.
+
+        A run with overlapping faults passes only if all of them took effect, so a pass counts for all.
+        """
         mix = self.attempt.mix
         if not self.is_judged or not self.faults:
             return ()
@@ -208,7 +213,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
 
 
 class Journal:
-    """Appends to a journal, which it holds locked. Raises RecordError."""
+    """A writer that appends to a hunt's journal and holds a lock on the file. Raises RecordError."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory

@@ -40,12 +40,12 @@ class Name(Struct, frozen=True):
 
     @classmethod
     def parse(cls, text: str) -> Name:
-        """Read a name, or its first parts."""
+        """Parse a name such as `lost-write/kill`. The faults and the place may be left out."""
         symptom, faults, place = [*text.split("/", 2), "", ""][:3]
         return cls(_SYMPTOMS.get(symptom, symptom), harms(filter(None, faults.split("+"))), place)
 
     def covers(self, other: Name, workload: str) -> bool:
-        """Return whether this cause is enough to explain a failure of that name and workload."""
+        """Return whether this name, taken as a pattern, matches a failure with the other name and this workload."""
         if not any(fnmatchcase(it, self.symptom) for it in (other.symptom, other.symptom.partition(":")[0])):
             return False
         if self.faults == (NO_FAULT,):
@@ -78,7 +78,10 @@ def is_excluded(name: Name, workload: str, patterns: Iterable[str]) -> bool:
 
 
 def harms(nemeses: Iterable[str]) -> tuple[str, ...]:
-    """Return nemeses as names list them: sorted, without aims, and crash points by their harm."""
+    """Return the nemeses as a finding's name lists them.
+
+    They are sorted and have no targets. A fault at a crash point is listed as the plain fault that it counts as.
+    """
     names = (Aimed.parse(word).name.replace(" ", "-") for word in nemeses)
     return tuple(sorted({does_of(name).counts_as or name for name in names}))
 

@@ -182,7 +182,7 @@ def clock(seconds: float) -> str:
 
 
 def frequency(finding: Group) -> str:
-    """Say how often a finding showed and came back, how far it was shrunk, and what it only seems to explain."""
+    """Say how often a finding occurred and was reproduced, how far it was shrunk, and which cases may be other bugs."""
     case = finding.cases[0]
     repeats = [came for it in finding.cases for came in it.repeats]
     before, after = failure_of(case.first).faults, case.failure.faults

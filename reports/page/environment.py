@@ -142,8 +142,11 @@ class File:
 
 
 def files(path: Path, seen_from: Path) -> list[tuple[str, list[File]]]:
-    """Return (directory, its files) of the run directory, without temporary and empty files, or the one file of a
-    history. seen_from: the folder from which the links lead there"""
+    """Return (directory, its files) for each directory of a run, without temporary and empty files.
+
+    path:      the run's directory, or the single file of a history
+    seen_from: the folder that the links are relative to
+    """
     folders: dict[str, list[File]] = {}
     base = path if path.is_dir() else path.parent
     for found in sorted(path.rglob("*"))[:MOST_FILES] if path.is_dir() else [path]:

@@ -23,7 +23,7 @@ _HEAD_BYTES = 200
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A run in the list. validity: None while it runs, or if it ended without a verdict"""
+    """One run in the list. `validity` is None while it runs, or if it ended without a verdict."""
 
     validity: Validity | None
     system: str

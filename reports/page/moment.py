@@ -51,8 +51,11 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A node's entry at one index. state: applied, committed, held or missing; differs: from another
-    node's"""
+    """A node's log entry at one index.
+
+    state:   applied, committed, held or missing
+    differs: whether another node has a different entry there
+    """
 
     text: str
     state: str

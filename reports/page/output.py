@@ -37,7 +37,11 @@ _DAY_S, _ZONE_STEP_S = 86_400, 900
 
 @dataclass(frozen=True, slots=True)
 class Excerpt:
-    """Lines of one log. chosen: how they were selected, in words. timely: whether they are not just earlier lines"""
+    """Some lines of one node's log.
+
+    chosen: how they were selected, in words
+    timely: False if they are only lines from before the time of interest
+    """
 
     node: str
     file: str
@@ -147,7 +151,10 @@ def _last(log: BinaryIO, start: int, end: int, most: int) -> list[str]:
 
 
 def _lines(log: BinaryIO, start: int, end: int) -> list[str]:
-    """Return the lines between two offsets. They are hidden together with those before, where a secret may begin."""
+    """Return the lines between two offsets, with secrets hidden.
+
+    Some text before `start` is searched too, since a secret may begin there.
+    """
     if end <= start:
         return []
     before = log.read(start - log.seek(max(0, start - _CONTEXT_BYTES)))

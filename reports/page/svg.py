@@ -17,7 +17,10 @@ PATH_WIDTH = 10_000
 
 
 def element(name: str, *children: Markup | str, **attributes: object) -> Markup:
-    """<name attributes>children</name>. class_ is class, view_box viewBox, other _ become -;"""
+    """Return the markup <name attributes>children</name>, with all texts escaped.
+
+    The keyword class_ becomes class, and view_box becomes viewBox. In other keywords, _ becomes -.
+    """
     said = "".join(
         f' {_ATTRIBUTES.get(key) or key.replace("_", "-")}="{escape(value)}"'
         for key, value in attributes.items()
@@ -31,7 +34,7 @@ _ATTRIBUTES = {"class_": "class", "view_box": "viewBox", "preserve_aspect_ratio"
 
 
 def join(parts: Iterable[Markup]) -> Markup:
-    """Join the parts."""
+    """Concatenate pieces of markup."""
     return Markup("").join(parts)
 
 

@@ -229,8 +229,10 @@ def _write_text(path: Path, text: str) -> None:
 
 
 def load(path: Path) -> Run:
-    """Reads a run back, whole or cut short by a crash: what is not there is empty, and what is there must be
-    sound. Raises RecordError."""
+    """Read a run from its directory, even if a crash cut it short.
+
+    Missing parts are left empty. Raises RecordError if a part that exists is damaged.
+    """
     return _run(path, _read_history)
 
 

@@ -105,7 +105,7 @@ def findings_of(run: Run) -> tuple[Measured, list[Finding]]:
 
 
 def story(finding: Finding, room: int = 6) -> list[str]:
-    """Describe a finding in so many lines."""
+    """Describe a finding in about `room` lines."""
     holds = _wrapped(finding.holds, 2)
     room -= len(holds)
     reserved = len(_wrapped(finding.context, 2 if finding.loss else 1))
@@ -141,7 +141,7 @@ def _table(rows: Sequence[Row]) -> list[str]:
 
 
 def _reasons(run: Run, measured: Measured, room: int) -> list[str]:
-    """Say in so many lines why a run without an anomaly does not pass, the outcome first."""
+    """Say in about `room` lines why a run without an anomaly does not pass, starting with its outcome."""
     outcome = words.OUTCOME[run.validity]
     if measured.problem:
         return _wrapped(f"{outcome}  the history is not valid: {words.readable(measured.problem)}", room)
