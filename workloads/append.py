@@ -18,7 +18,10 @@ APPENDS = 0.6
 
 
 class Lists(Keyed):
-    """append [key, element]; read [key, null] -> [key, elements]."""
+    """A workload that appends to lists and reads them.
+
+    Operations: append [key, element]; read [key, null] -> [key, elements].
+    """
 
     name = "append"
     use = "a store that can append to lists, or update a value unless it has changed"

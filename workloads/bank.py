@@ -18,7 +18,10 @@ TOO_SMALL = "the balance is too small"
 
 
 class Banks(Workload):
-    """transfer {from, to, amount}; read null -> {account: balance}."""
+    """A workload that transfers money between accounts and reads all balances.
+
+    Operations: transfer {from, to, amount}; read null -> {account: balance}.
+    """
 
     name = "bank"
     use = "transactions over several rows, and snapshots of them"

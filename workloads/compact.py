@@ -43,7 +43,7 @@ class Numbers:
 
 
 class Keys:
-    """A set of keys that are a prefix and a number, in the order in which they were added. first: the least number"""
+    """An insertion-ordered set of keys, each a prefix and a number. `first` is the smallest possible number."""
 
     def __init__(self, prefix: str, first: int = 0) -> None:
         self._prefix, self._first = prefix, first

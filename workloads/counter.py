@@ -14,7 +14,10 @@ MOST = 5
 
 
 class Counters(Workload):
-    """add amount; read null -> total."""
+    """A workload that adds to a counter and reads it.
+
+    Operations: add amount; read null -> total.
+    """
 
     name = "counter"
     use = "quotas, stocks and statistics"

@@ -1,7 +1,7 @@
 """Keys that are written once, deleted some time later, and then only read.
 
-A replica that misses the delete of a busy key is mended by the next write. These keys get none. And since a replica
-may answer only while it leads, they are read all through the run, and not only at its end.
+If a replica misses the delete of a busy key, the next write repairs it and hides the bug. So these keys are never
+written again. They are read throughout the run, not only at its end, since a replica may answer only while it leads.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ WAITING, REMEMBERED = 16, 64
 
 
 class DeletedKeys:
-    """make: returns a new value"""
+    """A source of operations on keys that are written once and then deleted.
+
+    make: a function that returns a new value to write
+    """
 
     def __init__(self, keys: KeySpace, make: Callable[[Random], Value]) -> None:
         self._keys, self._make = keys, make

@@ -1,4 +1,4 @@
-"""Reads, writes and compare-and-sets of registers, whatever a register is and whatever its values are."""
+"""Draws reads, writes and compare-and-sets for any workload of registers, whatever the type of their values."""
 
 from __future__ import annotations
 
@@ -35,10 +35,14 @@ _UNSEEN = _Register([None], 0)
 
 
 class DrawnRegisters:
-    """prefix: of the registers' names. make: a new value, unique in a run. keys: as Workload has it.
-    without: operations that are never drawn.
+    """A source of random operations on a set of registers.
 
-    misses_empty: whether some compare-and-sets expect a value of a register that has none
+    prefix:  the start of each register's name
+    make:    a function that returns a new value, unique in a run
+    keys:    how many registers are in use at a time; None for the default
+    without: operations that are never drawn
+
+    misses_empty:  whether some compare-and-sets expect a value in a register that has none
     never_written: the values that these expect, which must be numbers
     """
 
@@ -58,11 +62,14 @@ class DrawnRegisters:
 
     @property
     def written(self) -> Keys:
-        """The names, in order of their first write."""
+        """Return the names of the written registers, in order of their first write."""
         return self.keys.written
 
     def draw(self, rng: Random, *, reads_only: bool = False, deletes: bool = False) -> tuple[str, Value]:
-        """write [key, value]; read [key, null]; cas [key, [expected, new]]; delete [key, null]."""
+        """Draw the next operation.
+
+        It is one of: write [key, value]; read [key, null]; cas [key, [expected, new]]; delete [key, null].
+        """
         key = rng.choice(self.keys.live)
         f = "read" if reads_only else self._weighted[int(rng.random() * len(self._weighted))]
         if deletes and not reads_only and self.keys.number(key) % 2 and rng.random() < DELETES:
@@ -88,11 +95,11 @@ class DrawnRegisters:
         return f, [key, [expected, new]]
 
     def note(self, key: str, value: Value, at: int) -> None:
-        """Remember what a register held, if that is news. at: a number that grows with time."""
+        """Remember a value that a register held, unless a later one is known. `at` is a number that grows with time."""
         register = self._known.get(key, _UNSEEN)
         if key in self.keys and at >= register.seen_at:
             self._known[key] = _Register([*register.seen[-3:], value], at)
 
     def refused(self, key: str) -> None:
-        """Forget an operation that was refused."""
+        """Stop counting a refused operation as a use of its key."""
         self.keys.refund(key)

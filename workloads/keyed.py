@@ -51,8 +51,11 @@ class KeySpace:
             self._next += 1
 
     def refund(self, key: str) -> None:
-        """Forget a use that was refused. While no node serves, keys would be used up in seconds, and no later read
-        could show what became of their values."""
+        """Stop counting a use of a key, because the operation was refused.
+
+        Otherwise keys would be retired within seconds while no node serves, and no later read could show what became
+        of their values.
+        """
         if key in self._uses:
             self._uses[key] -= 1
 

@@ -20,7 +20,10 @@ TAKEN = "another client holds the lock"
 
 
 class Locks(Workload):
-    """acquire; release. A holder that is told to acquire the lock keeps it for a while longer."""
+    """A workload that acquires and releases one lock.
+
+    If `acquire` is drawn for the client that holds the lock, that client keeps it for a while longer.
+    """
 
     name = "lock"
     use = "locks and elected leaders"
@@ -40,7 +43,11 @@ class Locks(Workload):
         return rng.choice(("acquire", "release")), None
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        """Which clients hold the lock is not known when operations are drawn, so some are not sent at all."""
+        """Acquire or release the lock.
+
+        Operations are drawn without knowing which client holds the lock. So an acquire by the holder, or a release by
+        any other client, fails without being sent.
+        """
         if f == "release" and client not in self._holders:
             raise Fail("this client does not hold the lock")
         if f == "acquire" and client in self._holders:

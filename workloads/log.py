@@ -59,8 +59,10 @@ class _Consumer:
 
 
 class Logs(Workload):
-    """send, poll and txn: lists of ["send", partition, value] and ["poll"]; assign {partition: offset};
-    subscribe {"group", "keys"}. checkers/classics/log.py describes the answers.
+    """A workload that sends records to the partitions of a log and polls them.
+
+    Operations: send, poll and txn, which are lists of ["send", partition, value] and ["poll"];
+    assign {partition: offset}; subscribe {"group", "keys"}. checkers/classics/log.py describes the answers.
 
     catch_up_s: how long a drain may get nothing new
     competing_consumers: whether the members of the group get single records, and not whole partitions
@@ -173,7 +175,7 @@ class Logs(Workload):
         return done
 
     def _note(self, done: list[list[Any]], consumer: _Consumer) -> None:
-        """Note the records that the group's drain must wait for, and those that it need not."""
+        """Record which values are stored and which the group has received, so that its drain knows what to wait for."""
         for step in done if self.competing_consumers else ():
             if step[0] == "send":
                 self._stored.add(step[2][1])
@@ -215,7 +217,10 @@ class Logs(Workload):
         consumer.must_seek = has_records and not consumer.member
 
     async def _rebalance_at_times(self) -> None:
-        """Make a member leave. This one waits meanwhile between its poll and its commit, which may then be stale."""
+        """Now and then, ask a member to leave the group.
+
+        The calling member waits meanwhile between its poll and its commit, so that the commit may be stale.
+        """
         polls = self._group_polls = self._group_polls + 1
         if polls % REBALANCE_EVERY == 0 or (
             FIRST_REBALANCE <= polls < REBALANCE_EVERY and polls.bit_count() == 1
@@ -224,7 +229,7 @@ class Logs(Workload):
             await asyncio.sleep(STALE_S if "commit" in self._has else 0)
 
     async def _move_on(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
-        """After a commit, let a member leave if one is to, and make another consumer seek now and then."""
+        """After a commit, close a member if one was asked to leave. Make an assigned consumer seek now and then."""
         if consumer.member and self._one_must_leave:
             self._one_must_leave = False
             await client.close()
@@ -239,8 +244,10 @@ class Logs(Workload):
         return "poll", [["poll"]]
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
-        """Poll every partition from its beginning up to a marker, a record that is sent after all others. The
-        first drains send the markers, and let the group catch up."""
+        """Return drains that poll every partition from its start up to a marker, a record sent after all others.
+
+        The first drains also send the markers, and let the group catch up.
+        """
         self.long_drain_s = self._values / RECORDS_A_SECOND
         everything = "assign", {str(key): 0 for key in PARTITIONS}
         follow = partial(self._follow, asyncio.get_running_loop().time)

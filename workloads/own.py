@@ -111,7 +111,7 @@ class OwnWorkload(Workload):
             result = result_of(recorded, (yield f, value))
 
     def probe(self) -> None:
-        """Return no read: a check may take each final read for one that came after all writes."""
+        """Return None, since a user's check may assume that every final read came after all writes."""
 
     def _checked(self, source: str, operation: object) -> tuple[str, Value]:
         match operation:

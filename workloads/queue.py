@@ -18,7 +18,10 @@ MOST_DELIVERIES = 20
 
 
 class Queues(Workload):
-    """enqueue element; dequeue null -> element or null; drain null -> elements."""
+    """A workload that enqueues and dequeues elements, and drains the queue at the end.
+
+    Operations: enqueue element; dequeue null -> element or null; drain null -> elements.
+    """
 
     name = "queue"
     use = "job and message queues"

@@ -22,7 +22,11 @@ SPARE_KEYS = 10**9
 
 
 class Registers(Keyed, Deleting):
-    """write [key, value]; read [key, null] -> [key, value or null]; cas [key, [expected, new]]; delete [key, null]."""
+    """A workload that reads, writes, compare-and-sets and deletes registers.
+
+    Operations: write [key, value]; read [key, null] -> [key, value or null]; cas [key, [expected, new]];
+    delete [key, null].
+    """
 
     name = "register"
     use = "a key-value store; needs the least of a client"

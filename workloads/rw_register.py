@@ -19,7 +19,10 @@ READS_FIRST = 0.5
 
 
 class RegisterTransactions(Transactions):
-    """txn [["w", key, value], ["r", key, null -> value], …]."""
+    """A workload of transactions that write and read registers.
+
+    Operations: txn [["w", key, value], ["r", key, null -> value], …].
+    """
 
     name = "rw-register"
     use = "databases with transactions but without lists"

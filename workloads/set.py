@@ -26,10 +26,13 @@ REMEMBERED = 64
 
 
 class Sets(Deleting):
-    """add element; remove element; read null -> elements.
+    """A workload that adds elements to a set, removes some, and reads the whole set.
+
+    Operations: add element; remove element; read null -> elements.
 
     A replica may ignore the remove of an element that has not reached it. So a client removes only elements that it
-    has added or read on its present connection."""
+    has added or read on its present connection.
+    """
 
     name = "set"
     use = "collections, logs and topics"

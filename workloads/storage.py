@@ -26,10 +26,12 @@ SIZES_BYTES = ((70, 1, 4096), (27, 4097, 65_536), (3, 262_144, 262_144))
 
 
 class Objects(Workload):
-    """write [key, etag]; read [key, null] -> [key, etag or null]; cas [key, [expected etag or null, etag]].
+    """A workload that treats each stored object as a register whose value is its ETag.
 
-    A written etag is the one that the body drawn for it must get. An answer with another, and a body that
-    does not hash to its ETag, complete as a value that nobody wrote.
+    Operations: write [key, etag]; read [key, null] -> [key, etag or null]; cas [key, [expected etag or null, etag]].
+
+    The etag of a write is the one that its body must get. If an answer has another ETag, or a body does not hash to
+    its ETag, the operation completes with a value that no client wrote.
     """
 
     name = "storage"

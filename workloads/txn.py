@@ -17,7 +17,10 @@ LONGEST = 4
 
 
 class Transactions(Keyed):
-    """txn [["append", key, element], ["r", key, null -> elements], …]."""
+    """A workload of transactions that append to lists and read them.
+
+    Operations: txn [["append", key, element], ["r", key, null -> elements], …].
+    """
 
     name = "txn"
     use = "databases with transactions"
@@ -64,7 +67,10 @@ class Transactions(Keyed):
 
 
 def answered(method: str, asked: Value, done: Any, read: str) -> list[Any]:
-    """Return the answer of each micro-operation. Raises ShapeError. read: what a read returns"""
+    """Return the answer of each micro-operation. Raises ShapeError if they do not match the request.
+
+    read: the name of what a read returns, for the error message
+    """
     try:
         micros = [(what, plain(key), seen) for what, key, seen in done]
     except (TypeError, ValueError):

@@ -11,7 +11,10 @@ from crosswind.workloads.workload import Value, Workload
 
 
 class UniqueIds(Workload):
-    """generate null -> identifier."""
+    """A workload that asks the system for new identifiers.
+
+    Operations: generate null -> identifier.
+    """
 
     name = "unique-ids"
     use = "sequences and id generators"

@@ -28,7 +28,7 @@ Batches = list[dict[str, Any]]
 
 @dataclass(slots=True)
 class _Watcher:
-    """One client's subscription. position: the next that it wants"""
+    """One client's subscription. `position` is that of the next event that it expects."""
 
     position: int
     subscribed: bool = False
@@ -36,7 +36,9 @@ class _Watcher:
 
 
 class Watches(Workload):
-    """publish element -> position; poll null, "catch-up" or "replay" -> batches of events.
+    """A workload that publishes events and receives them through subscriptions.
+
+    Operations: publish element -> position; poll null, "catch-up" or "replay" -> batches of events.
 
     catch_up_s: how long a subscription may be silent at the end while events are outstanding
     """
@@ -124,7 +126,7 @@ class Watches(Workload):
         return self._watchers[client]
 
     async def _poll(self, client: Any, watcher: _Watcher, batches: Batches) -> list[list[Any]]:
-        """Ask once. Add the events to the batch of their subscription, and return them."""
+        """Poll once, subscribing first if needed. Add the events to their subscription's batch, and return them."""
         if not (batches and watcher.subscribed):
             batches.append({"from": watcher.position, "events": []})
         try:

@@ -64,7 +64,9 @@ class Shape:
 
 
 class Workload(Protocol):
-    """One file in this package, one line in workloads.WORKLOADS. One object serves one run.
+    """The interface of a workload, which draws operations and carries them out with a client.
+
+    Each workload has a file in this package and a line in workloads.WORKLOADS. One object serves one run.
 
     use, finds, proves: what it is for, what it finds, and what a "yes" means: for docs/workloads.md
     methods:  what a system's client must offer; a system with such a client can be tested with this workload
@@ -110,18 +112,24 @@ class Workload(Protocol):
 
     @property
     def operations(self) -> tuple[str, ...]:
-        """What `draw` may return as f, in an order in which each can succeed."""
+        """Return the names that `draw` may return as f, in an order in which each can succeed."""
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
-        """keys: how many lists or registers are in use at a time; None: as many as usual. without: the
-        optional methods that the client lacks."""
+        """Create the workload for one run.
+
+        keys:    how many lists or registers are in use at a time; None for the default
+        without: the optional methods that the client lacks
+        """
 
     def vary(self, shape: Shape) -> None:
-        """Take a shape, before the first draw. The orchestrator's runs have none, so that its seeds draw as ever."""
+        """Apply a shape, before the first draw.
+
+        The orchestrator's runs have no shape, so that their seeds keep drawing the same operations.
+        """
         return
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        """The next operation's (f, value); written values are unique in a run."""
+        """Return the next operation's (f, value). Written values are unique in a run."""
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
         """Return an operation that this client must do before its next one, such as the step of a new client.
@@ -137,20 +145,22 @@ class Workload(Protocol):
         return value
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        """Carries an operation out and returns its completion's value. Raises Fail if it changed nothing;
-        other exceptions are the client's."""
+        """Carry out an operation, and return its completion's value.
+
+        Raises Fail if it changed nothing. Any other exception comes from the client.
+        """
 
     def last(self, client: Any) -> tuple[str, Value] | None:
-        """The operation that this client must still do before it is closed, if any."""
+        """Return the operation that this client must still do before it is closed, if any."""
         return None
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
-        """Reads of everything that was ever written to, for after the last heal."""
+        """Return reads of everything that was ever written to. They run after the last fault is healed."""
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
-        """Return final reads that go on until they are done, each for a client of its own.
+        """Return the drains: final reads that continue until they are done, each with a client of its own.
 
-        first: they are for clients that may turn to any node. Then they are asked for once more at each node
+        first: true in the first round, whose clients may use any node. A second round then runs at each serving node
         """
         return ()
 
