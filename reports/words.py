@@ -122,7 +122,7 @@ def shorten(text: str, most: int = _TEXT_LIMIT) -> str:
 
 
 def _start(text: str, most: int) -> str:
-    """Return the first characters of a text, without a part of a secret at their end."""
+    """Return the first `most` characters of a text. Secrets are hidden before the cut, so no part of one shows."""
     return text if len(text) <= most else hide(text[: most + _LONGEST_SECRET])[:most]
 
 
