@@ -152,7 +152,7 @@ class Described(ABC):
         raise ClusterError(f"cluster {self.name} cannot run commands on {name}")
 
     def _shell(self, name: str) -> Shell:
-        """Return the way to `run_on` for the user's code, which runs in threads."""
+        """Return a blocking wrapper of `run_on` for the user's code, which runs in threads."""
         loop, thread = asyncio.get_running_loop(), threading.current_thread()
 
         def execute(
@@ -194,7 +194,7 @@ class Described(ABC):
             )
 
     async def _end_user_code(self, *, has_run: bool = True) -> None:
-        """Call the system's `close`, if it has one and has run, and nothing of its class afterwards."""
+        """Call the system's `close`, if it has one and has run. No user code is called after this."""
         await self.logs.stop()
         parts = (self.description, *self.description.parts.values()) if has_run else ()
         for close in filter(None, (it.close for it in parts)):
@@ -204,14 +204,14 @@ class Described(ABC):
         self._routes.close()
 
     async def _until_usable(self) -> None:
-        """Returns when one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
+        """Wait until one of the nodes leads (if the system has leaders) and `prepare` has succeeded."""
         self.logs.start()
         prepared = self.description.prepare is None
         unled_s = time.monotonic() + self.leader_deadline_s
         refused = ""
 
         async def is_led() -> bool:
-            """A cluster that elects no leader by itself may wait for `prepare` to form it."""
+            """Return whether a node leads. If none does for a while, call `prepare`, which may form the cluster."""
             nonlocal prepared, refused
             if await self.leader():
                 return True
@@ -245,7 +245,7 @@ class Described(ABC):
         return list(self._direct.values())
 
     async def traffic(self) -> Facts:
-        """Return what checkers must know about the ways that the system's traffic took."""
+        """Return facts for the checkers: whether clients stay with their nodes, and whether the system is sharded."""
         return {"clients_stay": self._routes.stay, "sharded": self._sharded}
 
     async def unready(self, name: str) -> str:
@@ -345,7 +345,10 @@ class Described(ABC):
         return await self.leader_among(self.nodes)
 
     async def leader_among(self, nodes: Sequence[str]) -> str | None:
-        """Return what `leader` does, but only one of these nodes if one of them leads, or led at the start."""
+        """Return a leader as `leader` does, but prefer these nodes where several nodes lead.
+
+        The choice is limited to these nodes if one of them leads, or led at the start.
+        """
         if not self.has_leader:
             return self._draws.choice(self.nodes)
         leaders = [name for name, said in (await self.statuses()).items() if said["role"] == "leader"]
@@ -374,8 +377,11 @@ class Described(ABC):
         return True
 
     async def _until(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
-        """Asks again and again until the answer is true. Raises ClusterError after start_s, with
-        what was last raised: a system that starts may answer in any way."""
+        """Call `ask` until it returns a true value.
+
+        Most exceptions are retried, since a starting system may fail in any way. After start_s, this raises
+        ClusterError with the text of `otherwise` and the last exception.
+        """
         began_s = since_s = time.monotonic()
         deadline_s, last = began_s + (self.options.start_s or START_TIMEOUT_S), ""
         while time.monotonic() < deadline_s:

@@ -88,7 +88,10 @@ class Members(Roles):
         return refused
 
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
-        """A node that cannot leave while it runs, since others have only just come back, is killed first."""
+        """Remove a node from the membership, wait for the other nodes to agree, and kill it.
+
+        A node that cannot leave while it runs, since others have only just come back, is killed first.
+        """
         before = await self._members()
         self._listing |= before.keys()
         if refused := await self.ask_to_remove(name, self.nodes):
@@ -107,7 +110,10 @@ class Members(Roles):
         return {name: gone[name] | {"refused": refused, "before": before} | agreement.facts(name, "removed")}
 
     async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
-        """A new member may end by itself if it finds no other; then it is started again."""
+        """Add a removed node again, with an empty disk, and wait for all nodes to agree.
+
+        A new member may end by itself if it finds no other; then it is started again.
+        """
         removed = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
         await self._start_over(name, joins=True)
         facts: Facts = {"before": removed["members"]}
@@ -213,13 +219,17 @@ class _Agreement:
             self._accepted_s = time.monotonic()
 
     def has_left_behind(self, node: str, lists: Mapping[str, list[str]]) -> bool:
-        """Take the last lists. Return whether an accepted node answers, but has never come to agree with the others."""
+        """Return whether, by these final member lists, an accepted node answers but still disagrees with the others."""
         self._lists = lists
         is_late = self._accepted_s is not None and time.monotonic() - self._accepted_s > self._within_s
         return is_late and not self._disturbed() and node in lists and self._differ()
 
     def is_over(self, lists: Mapping[str, list[str]], *, has_begun: bool, is_complete: bool) -> bool:
-        """Take the nodes' latest lists. has_begun: one of them shows the change. is_complete: all of them do"""
+        """Record the nodes' latest member lists, and return whether they agree or the time is up.
+
+        has_begun:   one of the lists shows the change
+        is_complete: all of them do
+        """
         if self._disturbed() or not (has_begun and self.has_begun):
             self._since_s = time.monotonic()
         self._lists, self.has_begun = lists, has_begun
