@@ -38,12 +38,17 @@ def members(history: History) -> Verdict:
             unknown.append(f"{TOO_SLOW}: {said}")
         else:
             anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
-    proven = count(sum(fault.took_effect for fault in changes), "replacement")
+    proven = sum(fault.took_effect for fault in changes)
+    # A hunt's run may prove other faults and skip this one. `coverage` warns then, and the hunt does not count it.
+    is_empty = not any(fault.took_effect for fault in history.faults())
     return conclude(
         NAME,
-        f"the nodes agreed about the members after {proven}",
+        f"the nodes agreed about the members after {count(proven, 'replacement')}"
+        if proven
+        else "no member was replaced, so nothing was compared",
         anomalies=anomalies,
         unknown=unknown,
+        vacuous=["no member was replaced"] if is_empty else [],
         evidence={"host_too_slow": only_too_slow(unknown)},
     )
 

@@ -39,7 +39,9 @@ def test_the_checkers_of_every_run_and_those_of_the_workload(workload: str) -> N
 
 def test_and_those_of_its_nemeses_once() -> None:
     named = {name: nemesis.checkers for name, nemesis in NEMESES.items() if nemesis.checkers}
-    assert named == {"stop": ("availability",), "cloud": ("availability",)}
+    assert named == {"stop": ("availability",), "cloud": ("availability",)} | dict.fromkeys(
+        ("membership", "membership-partition"), ("members",)
+    )
     said = [verdict.checker for verdict in judge(run(nemeses=["pause", "stop", "cloud"]))]
     assert said.count("availability") == 1
     assert "availability" not in [verdict.checker for verdict in judge(run(nemeses=["pause"]))]

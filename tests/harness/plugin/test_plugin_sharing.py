@@ -100,8 +100,8 @@ def test_a_test_reads_our_flag_by_its_name(project):
 
 
 def test_the_help_has_the_short_spelling(project):
-    assert "  --seed=X" in project({}, "--help")[1]
-    assert "  --crosswind-seed=X" in project(PLACES["root"], "--help")[1]
+    assert "  --seed=N" in project({}, "--help")[1]
+    assert "  --crosswind-seed=N" in project(PLACES["root"], "--help")[1]
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnknownMarkWarning")
