@@ -37,6 +37,8 @@ _REPORTS = _words(
     r"alerts?|errors?|logs?|events?|envelope|metrics|traces|notif\w*|messages?|e?mails?|send|slack"
 )
 _UNDOES = _words(r"refunds?|void|cancel\w*|revers\w*|rollback|release")
+_NEW_STATUS = _words(r"(?:new|to)_?stat(?:us|e)")
+_CAPTION = _words(r"title|summary|message")
 _STUB = "stub"
 
 
@@ -187,7 +189,8 @@ class Comparison:
         if in_race and difference.kind == "different" and fact.kind == "insert" and _is_log(fact):
             return "but a log tells what each request has seen"
         is_of_old = difference.paths and all(it.startswith("old") for it in difference.paths)
-        if in_race and is_of_old and fact.kind == "insert" and _is_transition(fact):
+        is_same_change = (is_of_old and _is_transition(fact)) or _tells_a_change_again(difference)
+        if in_race and fact.kind == "insert" and is_same_change:
             return "but both have only recorded the same change"
         if is_surplus and not wanted and any(_GIVEN_UP.fullmatch(leaf or "") for _, leaf in fact.values):
             return "but it is marked as failed"
@@ -253,6 +256,13 @@ def _is_transition(fact: Fact) -> bool:
     """Tell whether a row records a change, by a pair of columns such as old_status and new_status."""
     paths = {path for path, _ in fact.values}
     return any(f"new{it.removeprefix('old')}" in paths for it in paths if it.startswith("old"))
+
+
+def _tells_a_change_again(difference: Difference) -> bool:
+    """Tell whether a row names a new status where the expected one names none, and else differs only in its caption."""
+    wanted = dict(difference.wanted.values) if difference.wanted else {}
+    paths = [it for it in difference.paths if not _CAPTION.fullmatch(it)]
+    return bool(paths) and all(_NEW_STATUS.fullmatch(it) and wanted.get(it) is None for it in paths)
 
 
 def _call(fact: Fact) -> tuple[str, ...]:

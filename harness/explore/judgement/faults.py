@@ -127,7 +127,8 @@ class UnderFault:
                 f"{name} can use up its token and then fail, so that the user needs a new one"
             )
             return None
-        found = matches[0].differences
+        # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
+        found = min((it.differences for it in matches), key=len)
         if not self._comparison.match(state, ()).differences:  # only an excused row can be in the way
             found = differences(self._comparison.view(retried), lasting)
         sentence = f"{name} {answered(reply)} {self._after}; its retry {answered(again)}, and {clause(found)}"

@@ -191,6 +191,15 @@ def test_a_doubled_change_of_status_is_excused_only_in_a_race():
     assert differs([ORDER, first, second], [ORDER, first, first], in_race=True)
 
 
+def test_two_entries_may_tell_one_change_of_status_but_not_pay_for_it_twice():
+    first = new("followups", new_status=3, title="Resolved", fee=5)
+    second = new("followups", new_status=None, title="Comment", fee=5)
+    assert not differs([first, second], [first, first], in_race=True)
+    assert differs([first, second], [first, first]) and differs([first, first], [first, second], in_race=True)
+    free = new("followups", new_status=None, title="Comment", fee=0)
+    assert differs([first, free], [first, first], in_race=True)
+
+
 def test_a_race_may_void_a_new_token_but_not_bring_a_used_one_back():
     used, renewed = changed("profiles", "token", "a", ""), changed("profiles", "token", "a", "b")
     assert not differs([renewed], [used], in_race=True)
@@ -333,6 +342,15 @@ def test_a_reset_writes_through_no_link(tmp_path):
     with pytest.raises(StoreError, match="link"):
         folder.restore({})
     assert (theirs / "jar").read_text() == "theirs"
+
+
+def test_half_of_the_work_is_named_by_what_the_nearer_end_lacks():
+    once = [ORDER, new("items"), new("feed")]
+    bench = bench_of(once, once * 2, (ok(), ok()), once + once[:2])
+    bench.calls, bench.read, bench.perform = list, tuple, lambda _: ok()
+    expected = Expected(bench, Case((Action("order", print),)), {})
+    under_fault = UnderFault(bench, expected, Point("lose-reply", "api", "db", "COMMIT"))
+    assert under_fault.judge(Reply(Answer.ERROR, "500"), may_repeat=False).name == "atomic:order:feed"
 
 
 def test_an_action_that_fails_without_faults_is_not_judged():
