@@ -70,12 +70,12 @@ AIMABLE = tuple(nemesis.name for nemesis in _ALL if isinstance(nemesis, Aimable)
 
 
 def having(trait: str) -> tuple[str, ...]:
-    """Return the faults that declare a field of Does as true, such as "opt_in"."""
+    """Return the faults whose declaration (`Does`) has this field set to true, such as "opt_in"."""
     return tuple(name for name, fault in NEMESES.items() if getattr(declared(fault), trait))
 
 
 def does_of(word: str) -> Does:
-    """Return what one of our faults does, aimed or not. Of any other, nothing is known."""
+    """Return the declaration of a built-in fault, given as "kill" or "kill:api". Other faults count as undeclared."""
     return declared(NEMESES.get(Aimed.parse(word).name))
 
 

@@ -24,11 +24,11 @@ from crosswind.nemesis.nemesis import Choices, Evidence, Setting, Step
 
 
 class BaseNemesis:
-    """The defaults of a nemesis. A subclass adds `name`, `does`, `inject`, and `undo` or `heal`.
+    """The base class that gives a nemesis its defaults. A subclass adds `name`, `does`, `inject`, and `undo` or `heal`.
 
     aimable: whether its choice of nodes follows Step.aim, so that users may write "kill:api"
-    weights: {target: how often `plan` draws it}. Unless the class has `targets`, these are all
-    lengths, gap_s, shortest_s: of the bursts that `plan` draws
+    weights: {target: how often `plan` draws it}. Unless the class sets `targets`, it has no other targets
+    lengths, gap_s, shortest_s: the timing of the bursts that `plan` draws
     """
 
     name: str

@@ -65,15 +65,17 @@ def choose(rng: Random, weights: Mapping[str, int], count: int, always: Sequence
 
 
 def leader_first(targets: Sequence[str], leader: str = "leader") -> list[str]:
-    """Move the target `leader` to the front. If it was not drawn, it replaces another; "all" only as a last resort."""
+    """Move the target `leader` to the front.
+
+    If it was not drawn, it replaces another target. It replaces "all" only as a last resort.
+    """
     others = list(targets)
     others.remove(min(targets, key=lambda target: (target != leader, target == "all")))
     return [leader, *others]
 
 
 def draw_pick(rng: Random) -> float:
-    """Draw the `pick` of nemesis.targets, from 0 up to but not 1, with three digits to keep schedules
-    readable."""
+    """Draw a `pick` for nemesis.targets in the range [0, 1). It has three digits, to keep schedules readable."""
     return rng.randrange(1000) / 1000
 
 
@@ -84,8 +86,7 @@ def steps(
     targets: Sequence[str],
     options: Callable[[], dict[str, Any]],
 ) -> list[Step]:
-    """Return an inject and its heal for each window, numbered from `first`. options() draws a step's
-    options."""
+    """Return an inject and its heal for each window, numbered from `first`. options() draws a step's options."""
     made = []
     for number, ((inject_s, heal_s), target) in enumerate(zip(windows, targets, strict=True), first):
         drawn = options()

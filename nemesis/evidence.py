@@ -35,13 +35,12 @@ def ended(begun: Evidence, facts: Facts, complaints: Sequence[str], how: str) ->
 
 
 def no_target(target: str, note: str = "") -> Evidence:
-    """Return the evidence of a step whose target matched no node: such a run must not pass for one with this
-    fault."""
+    """Return the evidence of a step whose target matched no node. The run must not count as a test of this fault."""
     return conclude((), {}, [f"{target} matched no running node"], "", note)
 
 
 def incomplete(nodes: Sequence[str]) -> Evidence:
-    """Return the evidence that stands for a fault until its inject has finished."""
+    """Return the placeholder evidence that a fault has until its inject has finished."""
     return conclude(nodes, {}, ["the fault failed before it was complete"], "")
 
 
@@ -170,8 +169,11 @@ def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
 
 
 def not_harmed(facts: Facts, links: Sequence[Link], what: str, share: float | None) -> list[str]:
-    """Complain if no packet on these links was counted as `what` or, of many packets, less than half or
-    more than twice the share (None: any share will do)."""
+    """Complain if no packet on these links was counted as `what`.
+
+    If there were many packets, also complain if the count is below half or above twice the expected share.
+    With share=None, any share is accepted.
+    """
     packets = sum(count(facts, link, "packets") for link in links)
     harmed = sum(count(facts, link, what) for link in links)
     if harmed == 0:

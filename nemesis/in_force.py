@@ -41,8 +41,10 @@ class InForce:
         self._silences += [(node, how) for node in nodes]
 
     def hear(self, nodes: Sequence[str], after: Silence) -> None:
-        """Note that these nodes run again after a pause, or after they were down. Nodes that another fault
-        has silenced in the other way stay silenced."""
+        """Note that these nodes run again after a pause, or after they were down.
+
+        A paused node stays silenced after a restart is noted, and a node that is down stays silenced after a resume.
+        """
         for node in nodes:
             if self.silenced.get(node) == after:
                 del self.silenced[node]
@@ -62,24 +64,26 @@ class InForce:
         self._open.pop(step, {})["until_ns"] = self.now_ns()
 
     def sever(self, links: Sequence[Link]) -> None:
-        """Note that one fault more cuts these links."""
+        """Note that one more fault cuts these links."""
         self.cut += links
         self._cuts += links
 
     def mend(self, links: Sequence[Link]) -> None:
-        """Note that one fault less cuts these links."""
+        """Note that one of the faults that cut these links has ended."""
         for link in links:
             self.cut.remove(link)
 
     def watch(self, *how: Silence) -> Callable[[], list[str]]:
-        """Return a function that lists the processes that were silenced in one of these ways (none given: in
-        any) at some time between this call and its own."""
+        """Return a function that lists the processes that were silenced at any time from now until it is called.
+
+        Only the given ways of silencing count. If none is given, all count.
+        """
         seen = [*self.silenced.items()]
         begun = len(self._silences)
         return lambda: [node for node, way in (*seen, *self._silences[begun:]) if not how or way in how]
 
     def watch_cuts(self) -> Callable[[], list[Link]]:
-        """Return a function that lists the links that were cut at some time between this call and its own."""
+        """Return a function that lists the links that were cut at any time from now until it is called."""
         seen = [*self.cut]
         begun = len(self._cuts)
         return lambda: seen + self._cuts[begun:]

@@ -69,9 +69,9 @@ class Aimed(NamedTuple):
 
 
 class Follows(NamedTuple):
-    """What makes a fault the second half of a pair (pairs.py).
+    """The link from the second fault of a pair to the first (pairs.py).
 
-    step: the number of the first half. when: "during" or "after". on: "same", "others", or "" for any node
+    step: the number of the first fault. when: "during" or "after". on: "same", "others", or "" for any node
     """
 
     step: int
@@ -120,9 +120,9 @@ class Step:
 
 
 class Cluster(Protocol):
-    """What every nemesis may use. Methods that take `nodes` also take names of workers and services.
+    """The part of a cluster that every nemesis may use. Methods that take `nodes` also take workers and services.
 
-    nodes:        in a fixed order; of the orchestrator, its control plane
+    nodes:        in a fixed order; for the orchestrator, the nodes of its control plane
     services:     those of SERVICES that it runs
     roles, zones: {node: its role}; {node, worker or service: its cloud}, where it has one
     capabilities: those of CAPABILITIES that it supports
@@ -163,7 +163,7 @@ class CanCut(Cluster, Protocol):
         With "doubt": str if these counts prove nothing, as when nodes talk around the links."""
 
     async def mend(self, links: Sequence[Link]) -> Facts:
-        """Mend the links. The same facts, counted from the cut to now."""
+        """Restore the links. Return the same facts as `cut`, counted from the cut until now."""
 
 
 class CanPause(Cluster, Protocol):
@@ -172,7 +172,7 @@ class CanPause(Cluster, Protocol):
         {node: {"pid": int, "state": "T" or "frozen"}}."""
 
     async def resume(self, nodes: Sequence[str]) -> Facts:
-        """Resume. The same facts, with another state. Ignores nodes without a process."""
+        """Resume the nodes, ignoring those without a process. Return the same facts as `pause`, with the new state."""
 
 
 class CanKill(Cluster, Protocol):
@@ -190,11 +190,13 @@ class CanKill(Cluster, Protocol):
 
 class CanLosePower(CanKill, Protocol):
     async def cut_power(self, nodes: Sequence[str], torn: int | Literal["zeros"] | None) -> Facts:
-        """End all processes of these nodes at the same instant, and take back what they have not synced.
-        torn: a seed that draws which part of that had reached the disk nevertheless;
-        "zeros": the names and lengths of files had, but not their new bytes.
-        Facts: {node: {"pid": int, "gone": bool, "lost_bytes": int, "lost_files": int, "lost_entries": int}}:
-        files with lost bytes, and directory entries that were made, changed or removed."""
+        """End all processes of these nodes at the same instant, and discard the data that they have not synced.
+
+        torn: a seed that draws which part of that data reached the disk anyway;
+            "zeros": the names and lengths of files reached the disk, but their new bytes did not
+        Facts: {node: {"pid": int, "gone": bool, "lost_bytes": int, "lost_files": int, "lost_entries": int}}.
+        The last two count files with lost bytes, and directory entries that were made, changed or removed.
+        """
 
 
 class CanDelay(Cluster, Protocol):
@@ -227,8 +229,10 @@ class CanReset(Cluster, Protocol):
 
 
 class CanLoseReplies(Cluster, Protocol):
-    """A link is (caller, server), and the caller may be CLIENT. Facts since `lose_replies`:
-    {"a->b": {"lost_replies": int}}."""
+    """A cluster that can lose replies. A link is (caller, server), and the caller may be CLIENT.
+
+    Facts since `lose_replies`: {"a->b": {"lost_replies": int}}.
+    """
 
     async def lose_replies(self, links: Sequence[Link], share: float) -> Facts:
         """Let connections open and requests pass, but lose about this share of the replies for good: the caller's
@@ -239,39 +243,45 @@ class CanLoseReplies(Cluster, Protocol):
 
 
 class CanClose(Cluster, Protocol):
-    """A link is (caller, server), and the caller may be CLIENT. Facts since `close_connections`:
-    {"a->b": {"closed_connections": int}}."""
+    """A cluster that can close connections. A link is (caller, server), and the caller may be CLIENT.
+
+    Facts since `close_connections`: {"a->b": {"closed_connections": int}}.
+    """
 
     async def close_connections(self, links: Sequence[Link], share: float) -> Facts:
         """Lose about this share of the requests and of the replies, and end their connections cleanly instead.
         Return when a connection was closed, or after 2 s."""
 
     async def keep_connections(self, links: Sequence[Link]) -> Facts:
-        """Close no further connection."""
+        """Stop closing connections."""
 
 
 class CanDelayRequests(Cluster, Protocol):
-    """A link is (caller, server), and the caller may be CLIENT. Facts since `delay_requests`:
-    {"a->b": {"delayed_requests": int}}."""
+    """A cluster that can delay single requests. A link is (caller, server), and the caller may be CLIENT.
+
+    Facts since `delay_requests`: {"a->b": {"delayed_requests": int}}.
+    """
 
     async def delay_requests(self, links: Sequence[Link], share: float, max_ms: float) -> Facts:
         """Delay about this share of the requests, each by max_ms / 2 to max_ms. A connection keeps its order, and
         other connections do not wait. Return when a request was delayed, or after 2 s."""
 
     async def undelay_requests(self, links: Sequence[Link]) -> Facts:
-        """Delay no further request."""
+        """Stop delaying requests."""
 
 
 class CanTellElections(Cluster, Protocol):
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
-        """Return (leader, term) at the moment when a node is elected in a later term than that; None if
-        none is in time."""
+        """Return (leader, term) as soon as a node is elected in a term after `after_term`; None on timeout."""
 
 
 class CanHold(Cluster, Protocol):
     async def hold(self, links: Sequence[Link], kinds: Sequence[str]) -> Facts:
-        """Hold back messages of these types ("vote", "vote-reply", "append", "append-reply"), and no others; real
-        processes' messages all, since links cannot tell them apart. Facts as of CanCut.cut."""
+        """Hold back only the messages of these types: "vote", "vote-reply", "append" or "append-reply".
+
+        Between real processes all messages are held back, since links cannot tell them apart.
+        Return the same facts as CanCut.cut.
+        """
 
     async def release(self, links: Sequence[Link], kinds: Sequence[str]) -> Facts:
         """Deliver these messages. The same facts, counted from `hold` to now."""
@@ -284,8 +294,10 @@ class CanTrigger(Cluster, Protocol):
         majority at once."""
 
     async def disarm(self, number: int) -> Facts:
-        """Return when it has killed a node, or after 2 s, and the killed nodes have had time to start. Facts:
-        {"fired": [{"node": str, "at_ns": int, "was_pid": int, "pid": int (now), "lost_bytes": int}]}."""
+        """Disarm the trigger once it has killed a node, or after 2 s. Give the killed nodes time to start.
+
+        Facts: {"fired": [{"node": str, "at_ns": int, "was_pid": int, "pid": int (now), "lost_bytes": int}]}.
+        """
 
 
 class CanHarmDisks(CanKill, Protocol):
@@ -297,27 +309,32 @@ class CanHarmDisks(CanKill, Protocol):
         Facts: {node: {"pid": int, "gone": bool}}."""
 
     async def mend_disk(self, node: str) -> Facts:
-        """End both faults. Facts: {node: {"slow_syncs": int}}, the number of slow syncs."""
+        """Undo `slow_disk` and `fail_sync`. Facts: {node: {"slow_syncs": int}}, the number of slow syncs."""
 
     async def flip_bit(self, node: str, pick: float) -> Facts:
         """Flip one bit in a synced record of a node that is down; `pick` chooses the record.
         Facts: {node: {"frame": its line, or None if nothing was synced}}."""
 
     async def restore_disk(self, node: str, frame: int) -> Facts:
-        """Restore that record."""
+        """Restore the record that `flip_bit` changed."""
 
 
 class CanHarmFiles(CanKill, Protocol):
-    """All files of a node are on a disk that can be harmed. slow_disk and mend_disk are those of CanHarmDisks;
-    there, a slow write or sync takes 1 ms for each of `times`."""
+    """A cluster that keeps all files of a node on a disk into which it can inject faults.
+
+    slow_disk and mend_disk work as in CanHarmDisks, except that a slow write or sync takes `times` milliseconds.
+    """
 
     async def slow_disk(self, node: str, times: float) -> Facts: ...
 
     async def harm_disk(self, node: str, how: str) -> Facts:
-        """how: "errors": everything that changes the disk fails; "full": what needs room does."""
+        """Make disk calls fail. how: "errors" fails every call that changes the disk; "full" those that need space"""
 
     async def mend_disk(self, node: str) -> Facts:
-        """Facts: {node: {"slow_syncs": int, "refused": int}}: writes and syncs that were slow, or failed."""
+        """End the disk's fault.
+
+        Facts: {node: {"slow_syncs": int, "refused": int}}, the numbers of writes and syncs that were slow, or failed.
+        """
 
 
 class CanRot(CanKill, Protocol):
@@ -332,26 +349,31 @@ class CanRot(CanKill, Protocol):
 
 
 class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
-    """A point is a disk call and a kind of file. At an armed point, a node's whole disk stands still."""
+    """A cluster that can hold nodes at crash points.
+
+    A point is a disk call and a kind of file. When a node reaches an armed point, all its disk calls block.
+    """
 
     @property
     def leader_deadline_s(self) -> float: ...
 
     def replicas(self, node: str) -> Sequence[str]:
-        """Return the nodes that run the same program as this one, with itself."""
+        """Return the nodes that run the same program as this node, including the node itself."""
 
     async def points_seen(self) -> Facts:
         """Return {node: {point: how often the node has come there}}."""
 
     async def arm_points(self, nodes: Sequence[str], *, only: str = "", skip: Sequence[str] = ()) -> None:
-        """Stop at this point, or else at any but those to skip."""
+        """Make the nodes stop at the point `only` or, if none is given, at any point that is not in `skip`."""
 
     async def at_points(self, nodes: Sequence[str], within_s: float) -> dict[str, str]:
-        """Wait so long for the nodes; return {node: point} of those that stand at one."""
+        """Wait up to `within_s` for the nodes to reach a point. Return {node: point} for those that did."""
 
     async def leave_points(self, nodes: Sequence[str], *, fail: bool = False) -> None:
-        """Disarm, and let the calls go on. fail: the call at the point gets an I/O error, and the node may end by
-        itself until `mend_disk`"""
+        """Disarm the points, and let the blocked calls continue.
+
+        fail: the call at the point gets an I/O error, and the node is allowed to exit until `mend_disk`
+        """
 
     async def launch(self, nodes: Sequence[str]) -> None:
         """Start nodes, and do not wait for them."""
@@ -361,11 +383,13 @@ class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
 
 
 class CanChangeMembers(CanKill, Protocol):
-    """Facts: {node: {"pid": int, "before" and "members": {node that answers: those that it lists as members}}}; of a
-    removed node also "gone": bool, and "refused": why it had to be killed first, or "".
+    """A cluster whose members can be removed and added.
 
-    If the lists still differ after a time in which `disturbed` was false, a method returns, too. Then "disagreements"
-    has {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
+    Facts: {node: {"pid": int, "before" and "members": {node that answers: the nodes that it lists as members}}}.
+    A removed node also has "gone": bool, and "refused": why it had to be killed first, or "".
+
+    A method also returns if the nodes' lists still differ after a time in which `disturbed` was false.
+    Then "disagreements" has {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
     """
 
     @property
@@ -384,12 +408,17 @@ class CanChangeMembers(CanKill, Protocol):
 
 class CanSkew(Cluster, Protocol):
     async def skew(self, node: str, share: float) -> Facts:
-        """Make the node's clock run faster by this share, or slower. That of a simulated node is monotonic; of a
-        process it is the wall clock only."""
+        """Make the node's clock run faster or slower by this share.
+
+        In a simulated node this changes the monotonic clock. In a real process it changes only the wall clock.
+        """
 
     async def unskew(self, node: str) -> Facts:
-        """Make the clock true again. Facts since the fault began: {node: {"true_ms": float, "gained_ms": float}};
-        of a process those when it last read its wall clock, and "reads": how often it did."""
+        """Make the clock correct again.
+
+        Facts since the fault began: {node: {"true_ms": float, "gained_ms": float}}. For a real process these are
+        the values at its last read of the wall clock, and "reads" counts its reads.
+        """
 
 
 class CanJump(CanSkew, Protocol):
@@ -397,8 +426,10 @@ class CanJump(CanSkew, Protocol):
         """Make the node's wall clock jump, forward or back, until `unskew`."""
 
     async def strobe(self, node: str, jump_ms: float, period_ms: float) -> Facts:
-        """Make it jump, and after each period jump back or there again, until `unskew`. The facts of `unskew` have
-        "true_reads": how many of the reads showed the true time."""
+        """Switch the node's wall clock between the shifted and the true time after each period, until `unskew`.
+
+        The facts of `unskew` then have "true_reads": how many of the reads showed the true time.
+        """
 
 
 @dataclass(frozen=True, slots=True)
@@ -522,7 +553,7 @@ class Adaptive(Protocol):
         """Return the step that repeats an inject, and how many seconds such a fault lasts."""
 
     def facts(self, cluster: Any) -> Facts:
-        """Return what it has learned, for the run's facts."""
+        """Return what the nemesis has learned during the run, to be saved in the run's facts."""
 
 
 # A plan compares its `needs` with the cluster's capabilities before a run begins.

@@ -50,7 +50,7 @@ class OwnFault(BaseNemesis):
     options = {"pick": PICK, "seed": Range(0, 2**32)}
 
     def __init__(self, name: str, own: Any) -> None:
-        """Raise TypeError for a method that takes something else."""
+        """Wrap the user's object. Raises TypeError if one of its methods takes an unknown argument."""
         self.name, self._own, self.does = name, own, declared(own)
         self._takes = {method: _takes(name, own, method) for method in METHODS if hasattr(own, method)}
         self.lasts = "heal" in self._takes
@@ -100,7 +100,7 @@ class OwnFault(BaseNemesis):
         return ended(begun, {}, [], "healed")
 
     async def _proof(self, cluster: CanRunUserCode, step: Step, node: str, *, wanted: bool) -> Any:
-        """Ask for the proof until it is as wanted, or the time is up; return the last answer."""
+        """Call `proof` until its truth value is `wanted` or the time is up. Return its last result."""
         ask = partial(self._call, "proof", cluster, step, node)
         return await until(ask, EFFECT_S, POLL_S, lambda shown: bool(shown) == wanted)
 

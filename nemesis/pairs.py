@@ -68,7 +68,7 @@ def is_fragile(*faults: Nemesis) -> bool:
 
 
 def is_aimed(fault: Nemesis) -> bool:
-    """Return whether a pair decides the node of this half. Upgrades and routine work have an order of their own."""
+    """Return whether a pair chooses this fault's node. Upgrades and routine work choose their nodes themselves."""
     if isinstance(fault, OwnFault):
         return fault.targets == ("one",)
     return _is_aimable(fault) and bool(declared(fault).harms) and "versions" not in fault.needs
@@ -79,7 +79,10 @@ def _is_aimable(fault: Nemesis) -> bool:
 
 
 def ways(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> list[Pair]:
-    """Return the pair once for each place where its second half can hit. faults: by name. roles: {node: role}"""
+    """Return one variant of the pair for each place that its second fault can hit, such as the same node or others.
+
+    faults: {name: nemesis}. roles: {node: role}
+    """
     is_placed = is_aimed(faults[Aimed.parse(pair.second).name])
     places = [pair.on] if pair.on else [SAME, OTHERS] if is_placed else [""]
     return [it for on in places if not why_not(it := pair._replace(on=on), faults, roles)]
@@ -126,7 +129,7 @@ def _out_of_place(pair: Pair, first: Nemesis, second: Nemesis, roles: Mapping[st
 
 
 def _reaches(one: Does, two: Does) -> bool:
-    """Return whether a second fault can have an effect on the node that is under the first."""
+    """Return whether the second fault can affect a node on which the first fault is active."""
     if one.restarts:
         return False
     if one.outage:  # a paused node can only be killed
@@ -141,7 +144,7 @@ def wants_leader(step: Step) -> bool:
 
 
 def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
-    """Return a half with the target that names its node, so that it hits the like without the other half."""
+    """Return one step of a pair with a target of one node, so that it hits a similar node when it runs alone."""
     words = ["leader", "one"] if leads else ["one", "random"]
     targets = (_WHO.sub(word, step.target) for word in words)
     # A crash point remembers its nodes, but another node may lead in a replay.

@@ -133,14 +133,16 @@ def check_fit(
 
 
 def lacking(nemesis: Nemesis, capabilities: Collection[str] | None, target: str | None = None) -> list[str]:
-    """Return the capabilities that the nemesis, or one target of it, needs and that are missing here (None:
-    none is)."""
+    """Return the capabilities that the nemesis, or one of its targets, needs but the cluster lacks.
+
+    capabilities: what the cluster supports; None: everything
+    """
     needs = nemesis.needs | nemesis.target_needs.get(target or "", frozenset())
     return sorted(needs - set(CAPABILITIES + FURTHER_CUTS if capabilities is None else capabilities))
 
 
 def offers(capabilities: Sequence[str]) -> str:
-    """Return what a cluster with these capabilities does, such as "supports kill, pause and has gateway"."""
+    """Describe a cluster's capabilities in words, such as "supports kill, pause and has gateway"."""
     verbs = ", ".join(word for word in capabilities if word not in SERVICES)
     has = ", ".join(word for word in capabilities if word in SERVICES)
     return " and ".join([*([f"supports {verbs}"] if verbs else []), *([f"has {has}"] if has else [])])
@@ -200,7 +202,7 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
 
 
 def repeated(steps: Sequence[Step], times: int, gap_s: float) -> Schedule:
-    """Return a schedule so many times in a row. Each time, the numbers of its steps grow by their `stride`."""
+    """Return the schedule repeated `times` times. Each repetition adds the steps' `stride` to their numbers."""
     size = stride(step.number for step in steps)
     period_s = steps[-1].at_s - steps[0].at_s + gap_s if steps else 0.0
 

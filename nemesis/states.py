@@ -50,7 +50,10 @@ async def reached(cluster: CanTellStatuses, state: str, within_s: float) -> bool
 
 
 async def serving(succeeded: Callable[[], int], within_s: float) -> bool:
-    """Wait until clients are served from now on; return False if not in time. succeeded: counts their operations"""
+    """Wait until clients' operations succeed from now on; return False on timeout.
+
+    succeeded: returns the number of operations that have succeeded so far
+    """
     now = asyncio.get_running_loop().time
     before = last = succeeded()
     until_s, first_s = now() + within_s, None

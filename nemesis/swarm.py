@@ -62,7 +62,7 @@ DRAFTS = 8
 
 
 class Swarm(Peace):
-    """It injects nothing itself, since no step names it."""
+    """The nemesis that mixes other nemeses. It injects nothing itself, since no step names it."""
 
     name = "swarm"
     does = Does({"processes", "unsynced", "links", "disks", "data", "clocks"}, restarts=True, mixes=True)

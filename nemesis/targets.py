@@ -69,7 +69,7 @@ async def find_leader(cluster: Cluster, among: Sequence[str] = ()) -> str | None
 
 
 def _leader_deadline_s(cluster: Cluster) -> float:
-    """A cluster whose system takes longer to fail over says so."""
+    """Return how long to wait for a leader. A cluster whose system fails over slowly sets its own deadline."""
     return float(getattr(cluster, "leader_deadline_s", LEADER_DEADLINE_S))
 
 
@@ -78,14 +78,13 @@ def _unled(cluster: Cluster) -> str:
 
 
 async def free(cluster: Cluster, names: Sequence[str], avoid: Sequence[Silence] = ANY_SILENCE) -> list[str]:
-    """Wait until a fault silences no longer all of these processes; return those that are free."""
+    """Wait until at least one of these processes is not silenced by a fault. Return those that are not."""
     silenced = in_force(cluster).silenced
     return await until(lambda: [it for it in names if silenced.get(it) not in avoid], FREE_DEADLINE_S, POLL_S)
 
 
 def drawn(among: Sequence[str], pick: float, count: int) -> tuple[str, ...]:
-    """Return `count` neighbours on a ring of nodes, beginning where `pick` says, or all if there are
-    fewer."""
+    """Return `count` neighbours on a ring of the nodes, starting where `pick` says; all nodes if there are fewer."""
     start = int(pick * len(among))
     taken = [*among[start:], *among[:start]][:count]
     return tuple(node for node in among if node in taken)

@@ -33,7 +33,11 @@ BACK_MS, PAST_S = (4_000, 5_500), 3.5
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """One fault. least_s: it lasts so long even if it has had its effect sooner. earliest_s: since the load began"""
+    """One fault in a sequence of turns.
+
+    least_s:    its minimum duration, even if it takes effect sooner
+    earliest_s: its earliest start, in seconds after the load began
+    """
 
     inject: Step
     least_s: float = 0.0
@@ -55,7 +59,7 @@ class Turns:
         self._were_set_back: set[Pair] = set()
 
     def rounds(self) -> Iterator[list[str]]:
-        """Yield the kinds in the given order, and then in ever other orders."""
+        """Yield rounds of the fault kinds without end: the first in the given order, the others shuffled."""
         yield list(self.words)
         while True:
             yield self._rng.sample(self.words, len(self.words))

@@ -60,7 +60,10 @@ _IN_HUNTS = {
 
 
 class CrashPoint(BaseNemesis):
-    """harm: the only one that it does; "": all"""
+    """The nemesis that crashes nodes at their disk calls.
+
+    harm: the only kind of crash that it causes; "": all kinds
+    """
 
     needs = frozenset({"kill", "pause", "power", "points"})
     aimable = True

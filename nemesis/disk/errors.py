@@ -1,4 +1,4 @@
-"""Makes one node's disk slow, failing or full; of the simulated orchestrator also return changed data."""
+"""Makes one node's disk slow, failing or full. In the simulated orchestrator, a disk can also return changed data."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ REFUSING = {"errors": "failed", "full": "was full"}
 
 
 class _HasDisks(CanHarmDisks, CanHarmFiles, Protocol):
-    """A cluster has one of the two; `target_needs` keeps each target to its own."""
+    """Both protocols for disk faults. A cluster implements one; `target_needs` says which one each target needs."""
 
 
 # Returns facts, complaints and the proof.

@@ -44,7 +44,10 @@ class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
 
 @dataclass(slots=True)
 class Damage:
-    """One step's fault. down: the other nodes that it has ended. begun: those of them that it has started again"""
+    """The state of one step that damages a node's files.
+
+    down: the other nodes that the step has taken down. begun: those of them that it has started again
+    """
 
     node: str
     evidence: Evidence
@@ -57,7 +60,7 @@ def has_minority(cluster: CanDamage, aim: str) -> bool:
 
 
 def candidates(cluster: KnowsDamage, aim: str) -> list[str]:
-    """Return the nodes that may be damaged, so that a majority of each role never is."""
+    """Return the nodes that may be damaged while the damaged nodes of each role remain a minority."""
     damaged = cluster.damaged_nodes()
     return [
         node

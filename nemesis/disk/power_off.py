@@ -71,7 +71,7 @@ def _draw_torn(rng: Random) -> bool | str:
 
 
 def tell_lost(facts: Facts) -> str:
-    """Say what the nodes had not synced: nothing, if a system syncs before it answers."""
+    """Describe the unsynced data that the nodes lost. A system that syncs before it answers loses none."""
     lost_bytes, files, entries = (
         sum(fact[what] for fact in facts.values()) for what in ("lost_bytes", "lost_files", "lost_entries")
     )

@@ -22,12 +22,12 @@ ELECTED_WITHIN_S = 3.0
 
 
 class CanRestart(CanCut, CanKill, CanTellElections, Protocol):
-    """The methods it needs."""
+    """A cluster that can cut links, kill nodes and report elections."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Down:
-    """left: the nodes that are down now."""
+    """The state of one step. left: the nodes that are down now"""
 
     evidence: Evidence
     left: tuple[str, ...]
@@ -48,7 +48,7 @@ class BareMajority(BaseNemesis):
     lengths, gap_s, shortest_s = LENGTHS, GAP_S, LENGTHS[0][1]
 
     async def inject(self, cluster: CanRestart, step: Step) -> Evidence:
-        """Return when a bare majority runs again."""
+        """Inject the fault, and return when a bare majority runs again."""
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)

@@ -31,12 +31,15 @@ WIN_WITHIN_S = 2.5
 
 
 class CanChurn(CanCut, CanTellElections, Protocol):
-    """The methods it needs."""
+    """The cluster methods that `Churn` needs."""
 
 
 @dataclass(slots=True)
 class _Churn:
-    """cuts: {term: links of its leader that are cut now}. cut_off: the isolated leader of each term."""
+    """The state of one step.
+
+    cuts: {term: the links of its leader that are cut now}. cut_off: the isolated leader of each term
+    """
 
     following: asyncio.Task[None] | None = None
     lifting: list[asyncio.Task[None]] = field(default_factory=list)
@@ -58,7 +61,7 @@ class Churn(BaseNemesis):
         return steps(self.name, first, windows, [*self.targets] * len(windows), lambda: _options(rng))
 
     async def inject(self, cluster: CanChurn, step: Step) -> Evidence:
-        """Return when the first leader is isolated, or none was elected in time."""
+        """Start isolating leaders. Return when the first one is isolated, or if none was elected in time."""
         churn = _Churn()
         in_force(cluster).injected[step.number] = churn
         begun = asyncio.Event()

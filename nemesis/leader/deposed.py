@@ -37,12 +37,12 @@ LOSE_UNSYNCED = 0.5
 
 
 class CanDepose(CanCut, CanKill, CanTellElections, Protocol):
-    """The methods it needs."""
+    """The cluster methods that `Deposed` needs."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Deposed:
-    """links: the links that are cut now. crashed: the node that is down now."""
+    """The state of one step. links: the links that are cut now. crashed: the node that is down now"""
 
     evidence: Evidence
     links: tuple[Link, ...] = ()
@@ -75,7 +75,7 @@ class Deposed(BaseNemesis):
         }
 
     async def inject(self, cluster: CanDepose, step: Step) -> Evidence:
-        """Return when one of the two leaders is down and the network is restored."""
+        """Depose the leader. Return when the old or the new leader is down and the network is restored."""
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)

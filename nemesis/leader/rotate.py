@@ -62,7 +62,7 @@ class Rotate(BaseNemesis):
         return True
 
     async def inject(self, cluster: CanCrashAtPoints, step: Step) -> Evidence:
-        """Kill a minority with the leader, so that the others are the first majority. Then go round."""
+        """Kill a minority that includes the leader, so that the rest is the first majority. Then rotate majorities."""
         force = in_force(cluster)
         rotation: _Rotation = force.injected[step.number]
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])

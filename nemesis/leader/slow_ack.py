@@ -34,12 +34,15 @@ ELECTED_WITHIN_S = 1.2
 
 
 class CanHoldAnswers(CanHold, CanCut, CanTellElections, Protocol):
-    """The methods it needs."""
+    """The cluster methods that `SlowAck` needs."""
 
 
 @dataclass(slots=True)
 class _Held:
-    """to, of: links to the leader, and from it. facts: about the acknowledgements, once they are released."""
+    """The state of one step.
+
+    to: the links to the leader. of: the links from it. facts: about the acknowledgements, once they are released
+    """
 
     node: str
     note: str
@@ -75,7 +78,7 @@ class SlowAck(BaseNemesis):
         }
 
     async def inject(self, cluster: CanHoldAnswers, step: Step) -> Evidence:
-        """Return when the acknowledgements are released. The rest of the isolation goes on."""
+        """Hold the acknowledgements back, and return when they are released. Otherwise the leader stays isolated."""
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)

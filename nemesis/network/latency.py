@@ -40,8 +40,12 @@ JITTER = 0.25  # at most this share of the added delay
 
 @dataclass(frozen=True, slots=True)
 class _Delay:
-    """proof: what the evidence says once the delay is proven. blind: whether other faults kept all round trips from
-    being measured at the beginning, so that those at the end must prove the delay"""
+    """The state of one step that delays links.
+
+    proof: what the evidence says once the delay is proven
+    blind: whether other faults prevented measuring any round trip at the beginning. Then the round trips at the end
+        must prove the delay
+    """
 
     links: tuple[Link, ...]
     evidence: Evidence
@@ -127,7 +131,7 @@ async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple
 
 
 def _unmeasurable(links: Sequence[Link], cut: Sequence[Link], silenced: Sequence[str]) -> list[Link]:
-    """Return the links without an answer because another fault cuts them or has silenced an end."""
+    """Return the links whose round trip cannot be measured, because another fault cuts them or silences one end."""
     return [
         (src, dst)
         for src, dst in links

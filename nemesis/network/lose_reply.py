@@ -32,8 +32,10 @@ class LoseReply(BaseNemesis):
     options = {"share": Range(0.001, 1)}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Begin with all links, since a run may have time for only one fault, and let every second one spare the
-        clients, so that they hear what a node makes of a peer's lost reply."""
+        """Draw the steps. The first fault hits all links, since a run may have time for only one.
+
+        Every second fault spares the clients' links, so that clients see how a node handles a peer's lost reply.
+        """
         windows = bursts(rng, setting.time_limit_s)
         targets = choose(rng, WEIGHTS, len(windows))
         if len(setting.nodes) > 1:

@@ -71,8 +71,12 @@ LENGTHS: tuple[Length, ...] = ((2, SHORTEST_S, 1.0), (7, 1.0, 1.8), (2, 1.8, 2.8
 
 @dataclass(frozen=True, slots=True)
 class _Cut:
-    """links: the links cut. may_be_quiet: those of them that may have no traffic to hold back.
-    silenced, down: list the nodes that another fault paused or ended, or ended, at any time since the cut"""
+    """The state of one partition.
+
+    links:    the links that are cut. may_be_quiet: those of them that may have no traffic to hold back
+    silenced: lists the nodes that another fault has paused or ended at any time since the cut
+    down:     lists only those that it has ended
+    """
 
     nodes: tuple[str, ...]
     links: tuple[Link, ...]
@@ -196,7 +200,10 @@ async def _without_leader(cluster: CanCut, links: Sequence[Link]) -> tuple[Link,
 
 
 async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evidence:
-    """Proven: bytes were held back on every link cut; where messages alone stop, the way back stays open."""
+    """Prove the fault by the bytes held back on every cut link.
+
+    If only messages are stopped, the opposite direction must also still carry messages.
+    """
     silenced, down = cut.silenced(), cut.down()
     quiet = [link for link in cut.links if link in cut.may_be_quiet or link[0] in silenced or link[1] in down]
     if getattr(cluster, "may_be_quiet", False):  # not every system's nodes all talk to each other

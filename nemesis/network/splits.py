@@ -11,13 +11,13 @@ LEAST_NODES = 5
 
 
 def halves(nodes: Sequence[str]) -> tuple[Link, ...]:
-    """Part the first half, which is no majority, from the rest."""
+    """Separate the first half of the nodes, which is not a majority, from the rest."""
     first = nodes[: len(nodes) // 2]
     return tuple((a, b) for a, b in links_among(nodes) if (a in first) != (b in first))
 
 
 def bridge(nodes: Sequence[str]) -> tuple[Link, ...]:
-    """Part two halves, which both still reach the last node."""
+    """Separate two halves from each other. Both still reach the last node."""
     return halves(nodes[:-1])
 
 

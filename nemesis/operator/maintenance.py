@@ -38,9 +38,9 @@ class CanMaintain(CanRunUserCode, Protocol):
 
 
 class Maintenance(BaseNemesis):
-    """An inject starts an action, and its heal waits for the result.
+    """The nemesis that runs a system's maintenance actions. An inject starts one, and its heal waits for the result.
 
-    actions: the names to plan. restarting: those that take `restart`
+    actions: the names of the actions to plan. restarting: those that take the argument `restart`
     """
 
     name = "maintenance"
@@ -71,7 +71,7 @@ class Maintenance(BaseNemesis):
         )
 
     def _spaced(self, windows: Sequence[Window], names: Iterator[str]) -> Iterator[tuple[Window, str]]:
-        """Give the windows their actions, and leave out those right after a restart."""
+        """Assign an action to each time window, skipping the windows that come right after a restart."""
         free_s = 0.0
         for window in windows:
             if window[0] >= free_s:
@@ -107,7 +107,7 @@ class Maintenance(BaseNemesis):
 
 
 async def _choose(cluster: CanMaintain, step: Step, takes: Sequence[str]) -> dict[str, tuple[str, ...]]:
-    """Choose the leader and another node, as far as the action takes them. Waiting for one would delay other faults."""
+    """Choose the leader and another node, if the action takes them. Do not wait, which would delay other faults."""
     leader = await cluster.leader() if "leader" in takes else None
     absent = {*in_force(cluster).silenced, leader}
     others = [node for node in aimed_at(cluster, step.aim) if node not in absent]

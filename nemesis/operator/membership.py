@@ -48,7 +48,10 @@ class _CanSplit(CanChangeMembers, CanCut, Protocol):
 
 @dataclass(slots=True)
 class _Apart:
-    """A change during a partition. leaving: the nodes whose removal was asked for. cut: the links that it has cut"""
+    """The state of a membership change during a partition.
+
+    leaving: the nodes whose removal was requested. cut: the links that this fault has cut
+    """
 
     evidence: Evidence
     leaving: list[str] = field(default_factory=list)
@@ -105,7 +108,10 @@ class Membership(BaseNemesis):
 
 
 class MembershipInPartition(Membership):
-    """Cuts off the largest minority, with the leader, for the change. The target names the side of the node to go."""
+    """A membership change while the leader is cut off with the largest possible minority.
+
+    The target names the side of the partition that has the node to remove.
+    """
 
     name = "membership-partition"
     about = About(
@@ -162,7 +168,7 @@ async def _remove_apart(cluster: _CanSplit, fault: _Apart, node: str, majority: 
 
 
 async def _reunite(cluster: _CanSplit, fault: _Apart) -> Evidence:
-    """End the fault's own partition, and prove it. Wait for the end of another fault's."""
+    """End this fault's partition and prove that it took effect. Then wait for other faults' partitions to end."""
     force, evidence = in_force(cluster), fault.evidence
     if links := fault.cut:
         facts = await cluster.mend(links)
@@ -180,12 +186,12 @@ async def _wait(holds: Callable[[], bool]) -> bool:
 
 
 def can_spare(cluster: Cluster, aim: str) -> bool:
-    """Return whether a majority is left without one more node, beside those that other faults have silenced."""
+    """Return whether a majority remains if one more node goes, in addition to those that faults have silenced."""
     return 2 * (len(in_force(cluster).silenced.keys() - {aim}) + 1) < len(cluster.nodes)
 
 
 def _majority(cluster: Cluster) -> tuple[str, ...]:
-    """Return the most nodes that all reach each other; none if these are no majority."""
+    """Return the largest group of nodes that all reach each other, or no nodes if it is not a majority."""
     cut, nodes = {*in_force(cluster).cut}, cluster.nodes
     sides = (side for size in range(len(nodes), len(nodes) // 2, -1) for side in combinations(nodes, size))
     return next((side for side in sides if cut.isdisjoint(links_among(side))), ())
@@ -220,7 +226,7 @@ def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
 
 
 def _agreed(said: Facts) -> dict[str, list[str]]:
-    """Return the nodes' lists of members, unless they disagree: that is a finding, and no lack of proof."""
+    """Return the nodes' lists of members, or {} if they disagree. A disagreement is a finding, not missing proof."""
     return {} if said.get("disagreements") else said["members"]
 
 

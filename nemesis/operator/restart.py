@@ -27,7 +27,10 @@ class NotRestarted(Exception):
 
 
 class Restart:
-    """What one call of a user's method restarts nodes with. restarted: the nodes so far, once for each time"""
+    """The `restart` function that one call of a user's method gets.
+
+    restarted: the nodes that it has restarted so far, with one entry for each restart
+    """
 
     def __init__(self, cluster: CanCall, step: int = -1) -> None:
         self._step = step
@@ -62,9 +65,9 @@ class Restart:
 
     @contextlib.asynccontextmanager
     async def within(self, limit_s: float) -> AsyncIterator[None]:
-        """Give a method so long, and anew after each restart. Leave only when all its nodes run again.
+        """Limit a method to `limit_s`, counted anew after each restart. Exit only when all its nodes run again.
 
-        Raises NotRestarted, even if the method has caught that.
+        Raises NotRestarted, even if the method has caught it.
         """
         try:
             async with asyncio.timeout(limit_s) as self._limit:
@@ -77,7 +80,7 @@ class Restart:
                     raise ended
 
     def others(self, silenced: Sequence[str]) -> list[str]:
-        """Return those of InForce.watch that something else than this object has silenced."""
+        """Return the nodes in `silenced`, a result of InForce.watch, without this object's own restarts."""
         return list(Counter(silenced) - Counter(self.restarted))
 
     def _begin(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> Awaitable[str]:

@@ -36,14 +36,14 @@ REMEDY = (
 class CanUpgrade(CanKill, Protocol):
     @property
     def versions(self) -> Mapping[str, Sequence[str]]:
-        """{node: its versions, oldest first}, of the nodes that have any."""
+        """Return {node: its versions, oldest first} for the nodes that have versions."""
 
     def version(self, node: str) -> str: ...
     def set_version(self, node: str, version: str) -> None:
         """Make this the version of the node's next starts."""
 
     def can_downgrade(self, node: str) -> bool:
-        """Return whether the system allows this node to go back now."""
+        """Return whether the system allows this node to return to its previous version now."""
 
     async def program(self, node: str, *, wait: bool) -> Facts:
         """Return {"code": {checksum: path} of what its processes run, "reported": the version that it tells, or
@@ -51,7 +51,10 @@ class CanUpgrade(CanKill, Protocol):
 
 
 class Upgrade(BaseNemesis):
-    """What the plan is for: nodes: how many have versions; None: all. can_downgrade: as a class says it"""
+    """The nemesis that moves one node after another to its next or previous version.
+
+    nodes: how many nodes have versions; None: all. can_downgrade: the value that the system's class declares
+    """
 
     name = "upgrade"
     about = About(
@@ -68,7 +71,7 @@ class Upgrade(BaseNemesis):
         self._versions, self._can_downgrade, self._nodes = versions, can_downgrade, nodes
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Spread the moves evenly over the run, so that the last version has its time too."""
+        """Spread the version changes evenly over the run, so that the last version also runs for a while."""
         at_s = rng.uniform(*FIRST_S)
         room_s = setting.time_limit_s - CALM_AT_END_S - at_s
         moves = self._moves(self._nodes or len(setting.nodes), int(room_s / MOVE_S))
@@ -80,7 +83,10 @@ class Upgrade(BaseNemesis):
         return steps(self.name, first, windows, targets, lambda: {"pick": draw_pick(rng), "to": next(to)})
 
     def _moves(self, nodes: int, room: int) -> list[str]:
-        """Return the direction of each move. room: how many fit; every node is upgraded even if fewer do"""
+        """Return the direction of each version change.
+
+        room: how many changes fit into the run. Every node is upgraded even if that needs more
+        """
         hops = self._versions - 1
         if self._can_downgrade is True:
             there_and_back = [NEXT] * nodes * hops + [PREVIOUS] * nodes * hops
@@ -103,7 +109,7 @@ class Upgrade(BaseNemesis):
             return conclude((), {}, [f"another upgrade has moved {node} meanwhile"], "")
 
         async def stop(nodes: Sequence[str]) -> Facts:
-            """Look at the program only now that no other fault can end it."""
+            """Record which program the node runs, then stop it. At this point no other fault can end the node."""
             before.update(await cluster.program(node, wait=False))
             return await cluster.stop_nodes(nodes)
 
@@ -142,7 +148,7 @@ class Upgrade(BaseNemesis):
 
 
 def _due(cluster: CanUpgrade, aim: str, way: int) -> list[str]:
-    """Return the nodes that may move next: the last ones in that direction, so that none gets two versions ahead."""
+    """Return the nodes that may change version next: those furthest behind, so that none gets two versions ahead."""
     places = {
         node: cluster.versions[node].index(cluster.version(node))
         for node in aimed_at(cluster, aim)
@@ -175,5 +181,5 @@ def _proof(old: str, new: str, before: Facts, after: Facts) -> tuple[str, str]:
 
 
 def _names(reported: str, version: str) -> bool:
-    """Return whether a text has this version, as "etcd 3.4.23" has "3.4", and neither "3.40" nor "1.3.4" has."""
+    """Return whether a text names this version. "etcd 3.4.23" names "3.4", but "3.40" and "1.3.4" do not."""
     return bool(re.search(rf"(?<![\w.])v?{re.escape(version)}(?!\w)", reported))

@@ -32,7 +32,7 @@ PATIENCE = 4
 
 
 class CanWipe(CanChangeMembers, KnowsDamage, Protocol):
-    """Only a cluster with the capability "members" may be asked to change them."""
+    """A cluster that can delete a node's files. Changing its members also needs the capability "members"."""
 
     async def wipe(self, node: str) -> Facts:
         """Delete the files of a node that is down. It is one of `damaged_nodes` until it is added as a new member.
@@ -57,7 +57,7 @@ class Wipe(BaseNemesis):
     lengths, gap_s = LENGTHS, GAP_S
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Begin with the first node. A run may wipe no other, and it is the one that founds most clusters."""
+        """Draw the steps, beginning with the first node: it founds most clusters, and a run may wipe only one node."""
         return [
             replace(step, target="one", options={"pick": 0.0}) if step.number == first else step
             for step in super().plan(rng, setting, first)

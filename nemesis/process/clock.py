@@ -126,7 +126,7 @@ def _seconds(jump_ms: float) -> str:
 
 
 def _options(rng: Random, jumps: bool) -> dict[str, Any]:
-    """jumps: whether the cluster's clocks can jump; else nothing is drawn for that"""
+    """Draw the options of one clock fault. A jump is drawn only if `jumps` says that the cluster supports it."""
     share = round(rng.uniform(LEAST_SHARE, SHARE), 3) * rng.choice((1, -1))
     pick, jump_ms, period_ms = draw_pick(rng), 0, 1
     if jumps:

@@ -51,8 +51,7 @@ def _options(rng: Random) -> dict[str, float]:
 
 
 def _up_beside(node: str, cluster: CanKill) -> list[str]:
-    """Return all processes in the node's cloud, except those that another fault has ended and will
-    restart."""
+    """Return all processes in the node's cloud, except those that another fault has ended and will restart."""
     where = {name: cluster.zones.get(name) for name in (*cluster.nodes, *cluster.workers, *cluster.services)}
     silenced = in_force(cluster).silenced
     return [name for name, home in where.items() if home == where[node] and silenced.get(name) != "down"]

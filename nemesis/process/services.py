@@ -22,7 +22,7 @@ GAP_S = (4.0, 5.5)
 
 
 class CanHarmServices(CanKill, CanPause, Protocol):
-    """The same methods, called with names of services."""
+    """A cluster whose methods for process faults also accept the names of services."""
 
 
 @dataclass(frozen=True)

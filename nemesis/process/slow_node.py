@@ -1,4 +1,4 @@
-"""Gives one node a small share of the CPU. It stays alive, so its peers may never give it up."""
+"""Gives one node a small share of the CPU. It stays alive, so its peers may never treat it as failed."""
 
 from __future__ import annotations
 
@@ -23,13 +23,16 @@ LEAST_SLICES, MOST_SHARE = 2, 0.5
 
 
 class CanThrottle(Cluster, Protocol):
-    """Facts since `slow_down`: {node: {"slices": how often it ran, "ran_ms" and "stood_ms": in all}}."""
+    """A cluster that can limit a node's CPU time.
+
+    Facts since `slow_down`: {node: {"slices": how often it ran, "ran_ms" and "stood_ms": the total times}}.
+    """
 
     async def slow_down(self, node: str, share: float) -> Facts:
         """Let a node run for this share of the time, also after a restart. Return when that shows, or after 2 s."""
 
     async def speed_up(self, node: str) -> Facts:
-        """Let it run freely, unless another fault has paused it."""
+        """Remove the node's CPU limit. A node that another fault has paused stays paused."""
 
 
 class SlowNode(BaseNemesis):

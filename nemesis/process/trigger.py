@@ -35,12 +35,12 @@ STIRS = ("nobody", *STIR_MS)
 
 
 class CanStir(CanTrigger, CanCut, Protocol):
-    """The methods it needs."""
+    """The cluster methods that are needed to arm a trigger and to cause an election."""
 
 
 @dataclass(slots=True)
 class _Armed:
-    """stirring: the task that causes an election. links: the links that it has cut now."""
+    """The state of one armed trigger. stirring: the task that causes an election. links: the links it has cut now"""
 
     stirring: asyncio.Task[None] | None = None
     links: tuple[Link, ...] = ()

@@ -21,7 +21,7 @@ GAP_S = (8.0, 10.0)
 
 
 class CanHarmWorkers(CanKill, CanPause, Protocol):
-    """The same methods, called with names of workers."""
+    """A cluster whose methods for process faults also accept the names of workers."""
 
 
 class Workers(BaseNemesis):

@@ -1,4 +1,4 @@
-"""Chooses the next crash point and its harm: the least tried goes first."""
+"""Chooses the next crash point and the kind of crash. The least tried ones go first."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ FURTHER = 0.7
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """The points to stop at: all but those of `skip`, so also any that was never seen.
+    """The crash points at which nodes should stop: all except those in `skip`, including points never seen before.
 
-    point: the one that is expected, or "". within_s: how long to wait under load
+    point: the point that is expected, or "". within_s: how long to wait for a point under load
     """
 
     point: str
@@ -37,10 +37,10 @@ class Wish:
 
 
 class Chooser:
-    """One run's knowledge of the points.
+    """Chooses the crash points of one run, from the points that were seen and tried so far.
 
     run:   the counts of this run alone
-    nodes: {(phase, point): the nodes that came there}
+    nodes: {(phase, point): the nodes that reached it}
     restarted: returns the nodes that were down since their calls were last counted
     """
 
@@ -58,7 +58,7 @@ class Chooser:
         self._lulls = sum(self._all.tries(LOAD, HARMS).values()) // CRASHES_BETWEEN_LULLS
 
     def saw(self, phase: str, node: str, counts: Mapping[str, int]) -> None:
-        """Assign a node's calls since the last time to a phase. counts: of all its calls so far"""
+        """Add a node's new disk calls to the counts of a phase. counts: {point: the node's total calls so far}"""
         for point, count in counts.items():
             if (more := count - self._counts[node, point]) > 0:
                 self._counts[node, point] = count
@@ -75,7 +75,7 @@ class Chooser:
             tally.tried[phase, point][harm] += 1
 
     def missed(self, phase: str, wish: Wish) -> None:
-        """Stop waiting for the points that did not come meanwhile. They still count whenever they come."""
+        """Stop waiting for the points that no node reached during the wait. They still count if a node reaches them."""
         self._unfinished.discard(phase)
         if phase == LOAD and not wish.point:
             self._lulls, self._since_lull = self._lulls + 1, 0
@@ -91,7 +91,7 @@ class Chooser:
                 return TURNS[at]
 
     def wish(self, phase: str, harms: Collection[str], rng: Random) -> Wish:
-        """Draw one of the least tried points that are expected. Unexpected ones count unless tried more."""
+        """Draw one of the least tried expected points. Also accept unexpected points that were not tried more often."""
         self._lately[phase].clear()
         tries = self._all.tries(phase, harms)
         expected = sorted(self._expected.get(phase, ()))
@@ -110,7 +110,7 @@ class Chooser:
         return Wish(point, tuple(sorted(skip - {point})), PATIENCE_S)
 
     def harm(self, phase: str, point: str, harms: Sequence[str], rng: Random) -> str:
-        """Draw one of the harms that the point has had least, for their shares."""
+        """Draw a kind of crash that has had less than its share of the tries at this point."""
         had = self._all.tried[phase, point]
         rounds = 1 + min(had[harm] // HARMS[harm] for harm in harms)
         due = [max(0, rounds * HARMS[harm] - had[harm]) for harm in harms]

@@ -1,4 +1,4 @@
-"""One crash: brings nodes to a point, harms them there, and brings them back."""
+"""One crash: brings nodes to a crash point, crashes them there, and restarts them."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ _DONE = {KILL: "killed", POWER: "without power", STALL: "stalled", ERROR: "I/O e
 
 
 class Crash:
-    """The state of one step, from the wait for its point to its heal. harms: for a step that names none"""
+    """The state of one step, from the wait for its crash point to its heal.
+
+    harms: the kinds of crash to choose from if the step names none
+    """
 
     def __init__(
         self, cluster: CanCrashAtPoints, step: Step, chooser: Chooser, harms: Sequence[str], serves: Serves
@@ -61,7 +64,7 @@ class Crash:
         self._evidence = _INCOMPLETE
 
     async def approach(self, within_s: float) -> bool:
-        """Wait for a point under load, which harms no node yet. Return whether there is something to inject."""
+        """Wait for a crash point under load, without crashing a node yet. Return whether there is a fault to inject."""
         await look(self._cluster, self._chooser)
         if self._phase != LOAD or not self._among:
             return True
@@ -139,7 +142,7 @@ class Crash:
         return excused
 
     def _draws(self, what: str) -> Random:
-        """Return a stream for one choice, so that a replay, which makes fewer choices, draws the same."""
+        """Return a separate random stream for one choice, so that a replay with fewer choices draws the same."""
         return Random(f"{self._step.options['pick']}/{what}")
 
     def _with(self, node: str) -> Sequence[str]:
@@ -158,7 +161,7 @@ class Crash:
         await look(self._cluster, self._chooser, phase, self._hit)
 
     async def _restart_to_point(self) -> None:
-        """End nodes and start them again, as far as the point."""
+        """Shut nodes down or restart them, until they reach the crash point."""
         cluster, wish = self._cluster, self._wish()
         came = self._chooser.nodes
         likely = came.get((self._phase, wish.point)) or set().union(*came.values())
@@ -192,7 +195,7 @@ class Crash:
             await self._serves(self._patience_s)
 
     async def _held_during(self, nodes: Sequence[str], waiting: Awaitable[object]) -> dict[str, str]:
-        """Return {node: point} as soon as some of these armed nodes stand at one; {} if `waiting` ends before."""
+        """Return {node: point} as soon as some of these armed nodes are held at a point; {} if `waiting` ends first."""
         task, held = asyncio.ensure_future(waiting), dict[str, str]()
         try:
             while not held and not task.done():
@@ -274,8 +277,10 @@ class Crash:
 async def look(
     cluster: CanCrashAtPoints, chooser: Chooser, phase: str = LOAD, nodes: Sequence[str] = ()
 ) -> None:
-    """Count the calls since the last look: those of these nodes for a phase, and the others for the load, unless
-    another fault has restarted their node."""
+    """Count the disk calls since the last count. The calls of these nodes belong to `phase`.
+
+    The calls of other nodes belong to the load, or to recovery if another fault has restarted the node.
+    """
     restarted, chooser.restarted = chooser.restarted(), in_force(cluster).watch("down")
     for node, counts in (await cluster.points_seen()).items():
         chooser.saw(phase if node in nodes else RECOVERY if node in restarted else LOAD, node, counts)
