@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import shlex
 import shutil
 import socket
@@ -77,6 +78,7 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
             " requests with `-- COMMAND` or --record"
         )
     actions = {name: commands.action(name) for name in file.commands}
+    pairs = [] if names else [Case(it, if_shared=True) for it in itertools.combinations(actions.values(), 2)]
     names = [*dict.fromkeys(names)] or [it for name in actions for it in (name, f"{name}+{name}")]
     for name in names:
         if name.count("+") > 1 or not {*name.split("+")} <= actions.keys():
@@ -84,7 +86,7 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
                 f"{name}: expected a command of {file.path}, or two with + between them; there are:"
                 f" {', '.join(actions)}. A command that is to be recorded follows `--`"
             )
-    return [Case(tuple(actions[it] for it in name.split("+"))) for name in names]
+    return [Case(tuple(actions[it] for it in name.split("+"))) for name in names] + pairs
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:

@@ -53,11 +53,13 @@ class Case:
 
     start:    the snapshot of the stores that each trial starts from. None: the state after `prepare`
     sessions: the tables that are known to hold sessions, whatever their names
+    if_shared: whether the race is run only if earlier cases have shown that its actions change a common table
     """
 
     actions: tuple[Action, ...]
     start: Any = None
     sessions: frozenset[str] = frozenset()
+    if_shared: bool = False
 
     @property
     def name(self) -> str:

@@ -57,6 +57,7 @@ from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
 CASES = "cases"
+_NOT_SHARED = "the two commands change no common table; to race them all the same, name them as in a+b"
 _REMEDY = 'add a store or a "stub" to the roles, and give the caller its address'
 Recorder = Callable[[App, Stores, Account], Sequence[Case]]
 
@@ -163,6 +164,21 @@ def _check(rules: Rules, described: object, budget_s: float | None, depth: int, 
         raise PlanError(f"restart: there is no role {name!r}; there are: {', '.join(roles)}")
 
 
+def in_turn(cases: Sequence[Case], limits: Limits) -> list[Case]:
+    """Return the cases in the order in which they are explored.
+
+    An action's races come before its faults, since they take few trials and find most. But with a worker they have
+    orders enough to fill any time, so under a time limit they get what the faults of all actions have left.
+    """
+    names = [it.name for case in cases for it in case.actions]
+
+    def turn(case: Case) -> tuple[bool, bool, int, bool]:
+        is_race, place = len(case.actions) > 1, max(names.index(it.name) for it in case.actions)
+        return case.if_shared, is_race and limits.has_time_limit, place, not is_race
+
+    return sorted(cases, key=turn)
+
+
 @dataclass(slots=True)
 class _Search:
     """The search through all cases."""
@@ -185,12 +201,7 @@ class _Search:
             runner.ensure_cluster()
             runner.keeps_cluster = True
             cases = cases(runner.bench.app, runner.bench.stores, result.account)
-        # An action's races come before its faults, since they take few trials and find most.
-        names = [it.name for case in cases for it in case.actions]
-        runner.cases = sorted(
-            (it for it in cases if len(it.actions) in sizes),
-            key=lambda it: (max(names.index(each.name) for each in it.actions), -len(it.actions)),
-        )
+        runner.cases = [it for it in in_turn(cases, self.limits) if len(it.actions) in sizes]
         for case in runner.cases:
             result.account.add(
                 CASES, case.name, effect=Effect.INCOMPLETE if result.is_recorded else Effect.UNKNOWN
@@ -200,7 +211,10 @@ class _Search:
                 self.jobs.start(job_count if any(len(it.actions) == 1 for it in runner.cases) else 1)
                 for place, case in enumerate(runner.cases):
                     runner.place = place
-                    self._explore(case)
+                    if self._is_needless(case):
+                        result.account.leave_out(CASES, case.name, _NOT_SHARED, Effect.NONE)
+                    else:
+                        self._explore(case)
                 self.jobs.finish()
             runner.close()
             result.finished = True
@@ -210,6 +224,14 @@ class _Search:
         found = {name for it in result.findings for name in it.names}
         if gone := [it for it in runner.rules.known if it not in found]:
             result.note(f"listed as known, but not found in this exploration: {', '.join(gone)}")
+
+    def _is_needless(self, case: Case) -> bool:
+        """Tell whether a race needs a common table, and the cases of each action by itself have shown none."""
+        tables = (
+            {table for it in self.result.cases if {*it.actions} == {action.name} for table in it.changes}
+            for action in case.actions
+        )
+        return case.if_shared and not set.intersection(*tables)
 
     def _explore(self, case: Case) -> None:
         runner, whole, is_race = self.runner, self.result, len(case.actions) > 1
@@ -236,7 +258,8 @@ class _Search:
                         runner.scenario.order = ""
                         no_faults = Selection([], "", "", 1, "", in_orders=True)
                         # The first races must not use up the time of all later cases.
-                        share_s = self.limits.share_s(len(runner.cases) - runner.place)
+                        left = sum(not self._is_needless(it) for it in runner.cases[runner.place :])
+                        share_s = self.limits.share_s(left)
                         races = RaceSearch(runner, runner.scenario, result, progress, self.budget_s, share_s)
                         races.explore(no_faults)
                     else:

@@ -131,6 +131,15 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     assert len(result.trials) == 1 and names_of(result) == [finding.name]
 
 
+def test_commands_race_each_other_if_they_change_a_common_table():
+    heals, halves, sound = map(posting, ("heals", "halves", "sound"))
+    cases = [Case((heals, it), if_shared=True) for it in (halves, sound)]
+    cases += [Case((it,)) for it in (heals, halves, sound)]
+    result = explore_cases(ROLES, cases, Rules(), "close", title="t", command=lambda it: it.name, switches=0)
+    assert [it.name for it in result.cases] == ["heals", "halves", "sound", "heals+halves"]
+    assert [it.case for it in result.account if "no common table" in it.reason] == ["heals+sound"]
+
+
 def test_a_race_leaves_later_cases_their_share_of_the_time_limit(monkeypatch):
     assert Limits(False, 600).share_s(3) <= 200 < Limits(False, None).share_s(3)
     asked = []
