@@ -12,7 +12,7 @@ COPIED_WITHIN_S = 600.0
 
 
 class CommandFailed(subprocess.CalledProcessError):
-    """A command on a node has ended with another code than 0."""
+    """A command on a node has exited with a non-zero code."""
 
     node = ""
 
@@ -22,7 +22,10 @@ class CommandFailed(subprocess.CalledProcessError):
 
 
 class Shell:
-    """The way to one node. execute(argv, stdin, timeout_s): runs a command in the node's directory, and waits"""
+    """Runs commands and copies files on one node.
+
+    execute(argv, stdin, timeout_s): runs a command in the node's directory, and waits for it
+    """
 
     def __init__(
         self, node: str, execute: Callable[[Sequence[str], bytes, float], subprocess.CompletedProcess[bytes]]

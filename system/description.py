@@ -1,4 +1,4 @@
-"""The only reader of a user's system and of its roles."""
+"""Reads the attributes of a user's system and of its roles. No other module reads them directly."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ _OF_A_ROLE += ("versions", "can_downgrade", "upgrade_requires", "version_of", "b
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Description:
-    """What a class or an object says of a system or of a role, under the names that `System` documents.
+    """The settings and methods of a system or a role, read from its class or object under the names of `System`.
 
-    None: it does not say. Reading refuses nothing; `Options` and `Layout` in clusters/user/ check the values.
+    A field is None if the system does not define it. Reading never rejects a value: `Options` and `Layout` in
+    clusters/user/ check them.
+
     source: the class or the object
     parts:  {role: what starts its nodes}; empty unless the system is made of such roles
     """
@@ -95,7 +97,7 @@ class Description:
         return cls(system, {role: cls.of(_ready_made(part)) for role, part in roles.items()}, **said)
 
     def instantiated(self) -> Description:
-        """Make an object of the class and of each role's class, and read those, since `__init__` may say more."""
+        """Instantiate the class and each role's class, and read the objects, since `__init__` may set attributes."""
         made = self.of(self.source() if self.source is self.kind else self.source)
         return replace(made, parts={role: part.instantiated() for role, part in made.parts.items()})
 
@@ -107,7 +109,7 @@ class Description:
 
     @property
     def way(self) -> str | None:
-        """The attribute that says where the nodes come from; None if it is no system."""
+        """Return the name of the attribute that defines the nodes, such as "compose"; None if this is not a system."""
         return next(
             (it for it in ("start", "compose", "nodes", "roles") if getattr(self, it) is not None), None
         )
@@ -119,7 +121,7 @@ class Description:
 
     @property
     def external(self) -> dict[str, str]:
-        """{role: host} of the servers that run already."""
+        """Return {role: host} for the servers that are already running."""
         return {role: it.source.host for role, it in self.parts.items() if isinstance(it.source, External)}
 
     @property
@@ -142,7 +144,10 @@ class Description:
 
     @property
     def max_value_bytes(self) -> object:
-        """The largest text that the Client says it takes. A subclass with methods of its own must say it anew."""
+        """Return the size of the largest text that the Client declares it can store, or 0.
+
+        A subclass that overrides `read`, `write` or `cas` must declare the size again.
+        """
         for kind in getattr(self.Client, "__mro__", ()):
             if not vars(kind).keys().isdisjoint((_MAX_VALUE, "read", "write", "cas")):
                 return vars(kind).get(_MAX_VALUE, 0)
@@ -155,7 +160,7 @@ class Description:
 
     @property
     def kind(self) -> type:
-        """The class."""
+        """Return the class of the system or role, even if `source` is an object."""
         return _kind(self.source)
 
     def owner(self, name: str) -> type | None:
@@ -197,7 +202,7 @@ def is_package(name: str) -> bool:
 
 
 def _ready_made(role: object) -> object:
-    """Return an object of a ready-made role that lacks its brackets. Only the object knows what it `requires`."""
+    """Instantiate a ready-made role that was given as a class, since only an object knows what it `requires`."""
     if isinstance(role, type) and not issubclass(role, External) and _is_made_by_us(role):
         return role()
     return role
@@ -221,7 +226,7 @@ def _misspelled(
     *,
     methods_only: bool = False,
 ) -> list[str]:
-    """Return the warnings for one class or object. named: helpers that it names in a text"""
+    """Return the spelling warnings for one class or object. named: helpers that it refers to by name in a string"""
     kinds = [it for it in _kind(thing).__mro__ if it is _kind(thing) or not _is_from_library(it)]
     warnings: list[str] = []
     seen: dict[str, object] = {**getattr(thing, "__dict__", {})}
@@ -252,7 +257,7 @@ def _is_method(value: object) -> bool:
 
 
 def _fits(value: object, known: str) -> bool:
-    """Return whether a value is of the sort that a known name takes. `port = 80` is no slip for `ports`."""
+    """Return whether a value has the type that a known name takes. So `port = 80` is not a typo for `ports`."""
     if known == "Client":
         return isinstance(value, type)
     if known in ("ports", "roles", "nodes", "faults", "versions", "services"):

@@ -45,7 +45,7 @@ PREVIOUS = "etcd-previous"
 
 
 def programs() -> dict[str, str]:
-    """Return {version: program}, the older first. Without the older program, no program is asked."""
+    """Return {version: program}, the older one first. If a program is missing, use placeholder version names."""
     found = {"previous": PREVIOUS, "current": "etcd"}
     if not all(map(shutil.which, found.values())):
         return found
@@ -112,8 +112,10 @@ class Etcd(System):
             ask(other.address["client"], "cluster/member/remove", {"ID": member["ID"]})
 
     def add(self, node: Node, other: Node) -> None:
-        """Add it as a learner. With a vote from the beginning, one more failure could stop the cluster until it has
-        caught up."""
+        """Add the node as a learner.
+
+        If it could vote at once, one more failure could stop the cluster until the node has caught up.
+        """
         if not find(node, other):
             ask(
                 other.address["client"],
@@ -122,7 +124,7 @@ class Etcd(System):
             )
 
     def promote(self, node: Node, other: Node) -> None:
-        """etcd refuses this until the learner has caught up."""
+        """Make a learner a voting member. etcd refuses this until the learner has caught up."""
         for member in find(node, other):
             if member.get("isLearner"):
                 ask(other.address["client"], "cluster/member/promote", {"ID": member["ID"]})
@@ -142,7 +144,7 @@ class Etcd(System):
         ask(leader.address["client"], "maintenance/transfer-leadership", {"targetID": member})
 
     def prepare(self, nodes: Sequence[Node]) -> None:
-        """Open the accounts, unless they are there."""
+        """Create the bank accounts, unless they exist."""
         client = self.Client(nodes[0], nodes)
         try:
             client.update(ACCOUNTS, lambda old: ACCOUNTS if None in old.values() else {})
@@ -150,7 +152,7 @@ class Etcd(System):
             client.close()
 
     class Client(Updates):
-        """Values are stored as JSON."""
+        """A client of etcd's HTTP gateway. It stores values as JSON."""
 
         max_value_bytes = 100_000
         serializable = False
@@ -225,7 +227,7 @@ class Etcd(System):
             return self.post("kv/put", put("id", 0))["header"]["revision"]
 
         def acquire(self) -> bool:
-            """Lock, unless the lock is taken: etcd would wait until it is free."""
+            """Take the lock if it is free. Check that first, since etcd would wait for a lock that is taken."""
             taken = self.post("kv/range", {"key": encode_text("lock/"), "range_end": encode_text("lock0")})
             if "kvs" in taken:
                 return False
@@ -237,8 +239,10 @@ class Etcd(System):
             self.post("lock/unlock", {"key": self.lock})
 
         def update(self, keys: Collection[str], change: Callable[[Values], Values]) -> Values:
-            """Write what `change` makes of the keys' values, unless another client writes them first: then
-            begin anew. Return the old values."""
+            """Apply `change` to the keys' values and write the result. Return the old values.
+
+            Retry if another client writes one of the keys first.
+            """
             began_s = time.monotonic()
             while time.monotonic() < began_s + TIMEOUT_S:
                 try:
@@ -255,8 +259,7 @@ class Etcd(System):
             raise Fail("other clients were faster")
 
         def get(self, keys: Collection[str]) -> dict[str, tuple[Any, str]]:
-            """Return {key: (value, revision in which it was written)}; (None, "0") for keys that are not
-            there."""
+            """Return {key: (value, revision of its last write)}, with (None, "0") for a key that does not exist."""
             found: dict[str, tuple[Any, str]] = dict.fromkeys(keys, (None, "0"))
             reads = [{"key": encode_text(key), "serializable": self.serializable} for key in keys]
             answer = self.post("kv/txn", {"success": [{"request_range": read} for read in reads]})
@@ -306,7 +309,7 @@ class Watch:
         threading.Thread(target=self._read, args=[response], daemon=True).start()
 
     def take(self) -> list[dict[str, Any]]:
-        """Return the events that have arrived. After the last of them, raise why the watch ended."""
+        """Return the events that have arrived. If the watch has ended and no event is left, raise its error."""
         events: list[dict[str, Any]] = []
         with suppress(Empty):
             while not self._end:
@@ -348,7 +351,10 @@ def peer_url(node: Node) -> str:
 
 
 def find(node: Node, other: Node) -> list[dict[str, Any]]:
-    """Return what `other` knows of a member: one entry, or none. The read before has it catch up with the others."""
+    """Return the entries for a node in the member list of `other`: one or none.
+
+    A read comes first, so that `other` catches up with the cluster.
+    """
     ask(other.address["client"], "kv/range", {"key": encode_text("any")})
     listed = ask(other.address["client"], "cluster/member/list", {})["members"]
     return [member for member in listed if peer_url(node) in member["peerURLs"]]

@@ -73,7 +73,7 @@ class Fault:
 
 
 class Address(str):
-    """An address "ip:port"; `host` and `port` are its parts."""
+    """An address in the form "ip:port". The attributes `host` and `port` are its parts."""
 
     __slots__ = ()
 
@@ -131,11 +131,14 @@ class Node:
         return self._shell().run(command, input, check, timeout_s)
 
     def upload(self, source: str | Path, target: str | Path | None = None) -> None:
-        """Copy a file or a folder to the node. target: from its directory; None: the same name there"""
+        """Copy a file or a folder to the node.
+
+        target: a path relative to the node's directory; None: the source's name, in that directory
+        """
         self._shell().upload(Path(source), str(Path(source).resolve().name if target is None else target))
 
     def download(self, source: str | Path, target: str | Path) -> None:
-        """Copy a file or a folder from the node. source: from its directory"""
+        """Copy a file or a folder from the node. source: a path relative to the node's directory"""
         self._shell().download(str(source), Path(target))
 
     def _shell(self) -> Shell:

@@ -77,7 +77,7 @@ class Kafka(System):
                 )
 
     def leads(self, node: Node) -> bool:
-        """Return whether the node leads partition 0. The others have other leaders."""
+        """Return whether the node leads partition 0. The other partitions have different leaders."""
         first = kafka.partitions(node, TOPIC).get(0)
         return first is not None and first.leader == broker_id(node)
 

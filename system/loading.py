@@ -1,4 +1,4 @@
-"""Loads what a plan names: a system, a workload, a fault or a check, by a word such as `file.py:Name`."""
+"""Loads a system, a workload, a fault or a check from its name in a plan, such as `file.py:Name`."""
 
 from __future__ import annotations
 
@@ -21,12 +21,15 @@ from crosswind.system.interface import WAYS
 
 
 class LoadError(ValueError):
-    """A word names nothing, or something of another kind; the message is one line."""
+    """A name refers to nothing, or to the wrong kind of thing. The message is one line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of thing that users write. flag: the option that takes it; expected: what `fits` looks for"""
+    """A kind of thing that users can write, such as a system or a workload.
+
+    flag: the option that takes it. expected: a description of what `fits` looks for
+    """
 
     flag: str
     expected: str
@@ -48,9 +51,9 @@ CHECK = Kind(
 
 
 class Reference(str):
-    """The word for an object that a test has passed, together with that object. Only the word is saved.
+    """The name of an object that a test has passed, together with that object. Only the name is saved.
 
-    loadable: whether the word alone gives the same again, so that a command line can repeat the run
+    loadable: whether loading the name gives an equivalent object, so that a command line can repeat the run
     """
 
     thing: Any
@@ -64,7 +67,7 @@ class Reference(str):
         return {"thing": self.thing, "loadable": self.loadable, "_pristine": self._pristine}
 
     def fresh(self) -> Any:
-        """Return the object itself at first. A repeated run gets a copy of what it was before its first run."""
+        """Return the object itself on the first call. Later calls return a copy of it as it was before that call."""
         if self._pristine is None:
             self._pristine = _copy(self.thing)
             return self.thing
@@ -72,7 +75,7 @@ class Reference(str):
 
 
 def word_of(thing: Any) -> str:
-    """Return the word that names a class, a function or an object. A word stays as it is."""
+    """Return the name by which a plan refers to a class, a function or an object. A string is returned as it is."""
     if isinstance(thing, (str, Path)):
         return thing if isinstance(thing, str) else str(thing)
     named = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
@@ -86,7 +89,7 @@ def word_of(thing: Any) -> str:
 
 
 def is_own(word: str) -> bool:
-    """Return whether the word names a user's code."""
+    """Return whether the name refers to user-defined code."""
     return isinstance(word, Reference) or word.partition(":")[0].endswith(".py")
 
 
@@ -102,15 +105,15 @@ def instance(thing: Any) -> Any:
 
 
 def fresh(word: str, kind: Kind) -> Any:
-    """Return the object that a word names, without the state of earlier runs."""
+    """Return the object that a name refers to, without the state of earlier runs."""
     thing = load(word, kind)
     return instance(word.fresh() if isinstance(word, Reference) else _copy(thing))
 
 
 def load(word: str, kind: Kind = SYSTEM) -> Any:
-    """Return what a word names: `etcd`, `mydb.py` or `mydb.py:MyDb`. Raises LoadError.
+    """Return what a name such as `etcd`, `mydb.py` or `mydb.py:MyDb` refers to. Raises LoadError.
 
-    Without a name it is the first class of the file that is of this kind.
+    If only a file is named, return its first class of this kind.
     """
     file, _, name = word.partition(":")
     where = f"--{kind.flag}={word}"
@@ -177,7 +180,7 @@ def _hint(kind: Kind, *things: object) -> str:
 
 
 def _is_as_new(thing: Any) -> bool:
-    """Return whether its class, called without arguments, gives the same object."""
+    """Return whether calling the object's class without arguments gives an equivalent object."""
     return getattr(thing, "__dict__", None) == {} and type(thing).__init__ is object.__init__
 
 

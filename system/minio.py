@@ -70,7 +70,10 @@ class Minio(System):
             self.s3.put_object(Bucket=BUCKET, Key=key, Body=json.dumps(value))
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            """Read first, so that If-Match is sent only for an object that exists. A `delete` would spoil that."""
+            """Compare and set. Read first, so that If-Match is sent only for an object that exists.
+
+            A `delete` operation would break that guarantee.
+            """
             return bool(self.read(key) == expected) and self.replace(key, expected, new)
 
         def append(self, key: str, element: int) -> None:

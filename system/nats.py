@@ -197,7 +197,7 @@ class Nats(System):
             return self._consumer.take() if self._consumer else []
 
         def look(self, key: str) -> tuple[str | None, int]:
-            """Like get, for the reading part of an update: if it fails, nothing was written."""
+            """Read a key as the first part of an update. Raises Fail on a network error, since nothing was written."""
             try:
                 return self.get(key)
             except OSError as error:

@@ -13,7 +13,7 @@ CONNECT = 'CONNECT {"verbose": false, "headers": true, "no_responders": true}\r\
 
 
 class Requests:
-    """The members of the client that use the socket. It opens at its first use."""
+    """The part of the client that uses the plain socket. The socket is opened on first use."""
 
     _address: Address
 

@@ -108,7 +108,7 @@ class PySyncObj(System):
 
 
 class Journaled(PySyncObj):
-    """With its log and its snapshot in files. The log alone is not enough: it is trimmed at each snapshot."""
+    """PySyncObj with its log and its snapshot in files. The log alone is not enough: each snapshot trims it."""
 
     journal = "journal"
     not_promised = ()

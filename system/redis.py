@@ -110,14 +110,19 @@ class Redis(_Maintained):
         return {ask(node.address[port], "PING") for port in self.ports} == {"PONG"}
 
     def leads(self, node: Node) -> bool:
-        """A master that was replaced goes on as one for a while after it is reachable again; its sentinel knows."""
+        """Return whether the node is a master, and its sentinel agrees.
+
+        A replaced master still acts as one for a while after it becomes reachable again, but its sentinel knows better.
+        """
         host, port = ask(node.address["sentinel"], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
         is_master = ask(node.address["redis"], "ROLE")[0] == "master"
         return bool(is_master and f"{host}:{port}" == self.announced[node.name])
 
     def prepare(self, nodes: Sequence[Node]) -> None:
-        """Wait until every sentinel knows the others and every replica follows: before, there is no
-        failover. Open the accounts of `bank`, unless they are there."""
+        """Wait until every sentinel knows the others and every replica follows, since a failover needs both.
+
+        Also create the accounts of `bank`, unless they exist.
+        """
         sentinels = [ask(node.address["sentinel"], "SENTINEL", "SENTINELS", "main") for node in nodes]
         _, _, replicas = ask(nodes[0].address["redis"], "ROLE")
         if {len(nodes) - 1} != {len(replicas), *map(len, sentinels)}:
@@ -149,7 +154,7 @@ class Redis(_Maintained):
             self.connection.close()
 
         def change(self, *words: object) -> Any:
-            """Carry a command out that writes."""
+            """Run a command that writes."""
             return self.connection.ask(*words)
 
         def read(self, key: str) -> Any:

@@ -48,7 +48,7 @@ def warn(texts: Iterable[str]) -> None:
 
 
 def is_close(name: str, known: str) -> bool:
-    """Return whether a name looks like a slip for a known one. Case, underscores and units of time do not count."""
+    """Return whether a name looks like a typo of a known one. Case, underscores and units of time are ignored."""
     if name in _ORDINARY:
         return False
     if known.endswith("_s") and _UNIT.sub("", name.lower()).replace("_", "") == known[:-2].replace("_", ""):
@@ -60,7 +60,7 @@ def is_close(name: str, known: str) -> bool:
 
 
 def _is_within(slips: int, a: str, b: str) -> bool:
-    """Return whether so many added, dropped, changed or swapped letters turn one text into the other."""
+    """Return whether at most `slips` added, dropped, changed or swapped letters turn one text into the other."""
     while a and a[:1] == b[:1]:
         a, b = a[1:], b[1:]
     if a == b or not slips:

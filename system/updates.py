@@ -1,4 +1,4 @@
-"""The part of a client that is the same for every store that changes several keys at once, if nobody else has."""
+"""Client operations for any store that can update several keys at once, on condition that none has changed."""
 
 from __future__ import annotations
 
@@ -11,15 +11,17 @@ ACCOUNTS: Values = {f"account-{number}": 100 for number in range(5)}
 
 
 class Updates:
-    """Operations that are made of `read` and `update`, which a client adds."""
+    """A base class that builds the workloads' operations from `read` and `update`, which a subclass implements."""
 
     def read(self, key: str) -> Any:
         """Return a key's value, or None."""
         raise NotImplementedError
 
     def update(self, keys: Collection[str], change: Callable[[Values], Values]) -> Values:
-        """Write what `change` makes of the keys' values, unless another client writes one of them first: then
-        begin anew. Return the old values."""
+        """Apply `change` to the keys' values and write the result. Return the old values.
+
+        Retry if another client writes one of the keys first.
+        """
         raise NotImplementedError
 
     def append(self, key: str, element: int) -> None:
@@ -49,7 +51,7 @@ class Updates:
 
 
 def carried_out(operations: list[list[Any]], old: Values) -> tuple[list[list[Any]], Values]:
-    """Return a transaction with what it reads, and the lists that it changes."""
+    """Apply a transaction to the old values. Return its operations with the reads filled in, and the changed lists."""
     done: list[list[Any]] = []
     new: Values = {}
     for what, key, element in operations:

@@ -130,8 +130,7 @@ class Zookeeper(System):
             self.kazoo.close()
 
         def refresh(self) -> None:
-            """Have this node catch up before it is read: it has applied all that came before a write of its
-            own."""
+            """Make this node catch up before a read, by writing through it. It then has applied all earlier writes."""
             self.put("ids", None)
 
         def read(self, key: str) -> Any:
@@ -183,8 +182,10 @@ class Zookeeper(System):
             self._erase("lock")
 
         def update(self, keys: Collection[str], change: Callable[[Values], Values]) -> Values:
-            """Write what `change` makes of the keys' values, unless another client writes one of them first:
-            then begin anew. Return the old values, which were all there at the same time."""
+            """Apply `change` to the keys' values and write the result. Retry if another client writes a key first.
+
+            Return the old values, which all existed at the same time.
+            """
             for _ in range(ATTEMPTS):
                 try:
                     found = {key: self.get(key) for key in keys}
@@ -208,13 +209,13 @@ class Zookeeper(System):
             raise Fail(f"another client was faster {ATTEMPTS} times")
 
         def create(self, key: str, value: object, mode: int = PERSISTENT) -> str | None:
-            """Return the new node's name; None if it is there already."""
+            """Create a znode and return its name; None if it exists already."""
             kind = {"ephemeral": bool(mode & EPHEMERAL), "sequence": bool(mode & SEQUENTIAL)}
             name: str | None = self.wait(self.kazoo.create_async(f"/{key}", encode(value), **kind))
             return name
 
         def delete(self, key: str) -> bool:
-            """Return whether the node was there."""
+            """Delete a znode, and return whether it existed."""
             while True:
                 transaction = self.kazoo.transaction()
                 transaction.delete(f"/{key}")
@@ -286,10 +287,10 @@ def encode(value: object) -> bytes:
 
 
 async def relay(listen: Address, public: Mapping[str, str]) -> None:
-    """Serve as a SOCKS 4 proxy that connects to public addresses where real ones are asked for.
+    """Serve as a SOCKS 4 proxy that redirects connections from the servers' listen addresses to their public ones.
 
-    Servers tell each other for elections the address that they listen on, and no other can be configured. But
-    only the public one leads through the links that faults cut.
+    For elections, servers advertise the address that they listen on, and no other can be configured.
+    But only the public address leads through the links that faults cut.
     """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -310,7 +311,7 @@ async def relay(listen: Address, public: Mapping[str, str]) -> None:
 
 
 def listens(host: str, port: int) -> bool:
-    """Return whether a server listens there. Links accept connections before anybody does."""
+    """Return whether a server listens at this address. A link accepts connections even before the server does."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -321,7 +322,7 @@ def listens(host: str, port: int) -> bool:
 
 
 async def pour(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
-    """Pass on what arrives, until either end is closed."""
+    """Forward data from `source` to `sink` until either is closed."""
     try:
         while data := await source.read(65536):
             sink.write(data)

@@ -107,7 +107,7 @@ class Requests:
             pending.set(request.deserialize(answer, 0))
 
     def together(self, steps: Sequence[tuple[int, bytes]]) -> bool:
-        """Carry out all requests or none; return whether it was all."""
+        """Carry out the requests atomically, all or none. Return whether they succeeded."""
         body = b"".join(pack(">i?i", kind, False, -1) + step for kind, step in steps)
         answer = self.request(MULTI, body + pack(">i?i", -1, True, -1))
         return answer is not None and unpack_from(">i", answer)[0] != -1  # the kind of the first answer

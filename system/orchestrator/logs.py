@@ -56,7 +56,7 @@ def configure(node: str, level: str, context: Callable[[], Mapping[str, object]]
 
 
 def _is_worth_a_line(record: logging.LogRecord) -> bool:
-    """Return False for a malformed HTTP request: anybody can send them, and each would leave a traceback in the log."""
+    """Return False for the record of a malformed HTTP request. Any caller could fill the log with such tracebacks."""
     from aiohttp.http_exceptions import HttpProcessingError
 
     return record.exc_info is None or not isinstance(record.exc_info[1], HttpProcessingError)

@@ -55,7 +55,7 @@ class Operations:
         await self.submit(Put(key, str(value)))
 
     async def cas(self, key: str, expected: object, new: object) -> bool:
-        """Raises Fail("mismatch") if the register held something else, which checkers take as a fact."""
+        """Compare and set. Raises Fail("mismatch") if the register held another value; checkers take that as a fact."""
         request = CompareAndSet(key, None if expected is None else str(expected), str(new))
         if not (await self.submit(request)).swapped:
             raise Fail("mismatch")

@@ -64,8 +64,10 @@ def tls_from_env(env: Mapping[str, str], role: Role) -> Tls | None:
 
 
 def _shake_hands(authority: Path, key: Path, certificate: Path, role: Role) -> None:
-    """Raises ssl.SSLError if others would refuse this certificate: it has expired, is for another role, or another
-    authority has signed it. gRPC would only go on trying."""
+    """Test the certificate with a handshake in memory. Raises ssl.SSLError if peers would refuse it.
+
+    They would if it has expired, is for another role, or has another authority. gRPC would only keep retrying.
+    """
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.load_cert_chain(certificate, key)
     client.load_verify_locations(authority)

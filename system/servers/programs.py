@@ -28,7 +28,7 @@ def answers_ok(address: str, path: str) -> bool:
 
 
 def installed_at(package: str) -> Path:
-    """Return the folder into which the remedy for a missing server installs it."""
+    """Return the folder into which our suggested install command puts a missing server."""
     return Path(f"~/.local/share/crosswind/{package}").expanduser()
 
 

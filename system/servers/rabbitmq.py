@@ -70,7 +70,7 @@ class RabbitMQ:
         return Start([self._server], env, files={"rabbitmq.conf": config})
 
     def ready(self, node: Node) -> bool:
-        """Return whether it begins the handshake."""
+        """Return whether the broker begins the AMQP handshake."""
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
             server.sendall(b"AMQP\0\0\x09\x01")
             return server.recv(4096).startswith(b"\1\0\0")

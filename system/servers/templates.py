@@ -28,9 +28,10 @@ _VARIABLES = ("PG", "MYSQL", "MARIADB", "TZ", "UMASK", "LC_", "LANG")
 
 
 def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence[object]:
-    """Return a setup that makes the folder `data` as this one does, but from a template if there is one.
+    """Return a setup command that creates the folder `data` like `setup`, but copies a template if one exists.
 
-    server: its file stands for its version. settings: all else that the data depends on
+    server:   the server's program, whose file identifies its version
+    settings: everything else that the data depends on
     """
     if sys.platform != "linux":
         return setup

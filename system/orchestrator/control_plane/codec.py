@@ -59,7 +59,7 @@ def vote_reply_to_wire(message: RequestVoteReply) -> raft_pb2.RequestVoteRespons
 
 
 def vote_reply_from_wire(wire: raft_pb2.RequestVoteResponse, pre_vote: bool) -> RequestVoteReply:
-    """pre_vote: the field of the request that this reply answers."""
+    """Decode the reply to a vote request. pre_vote: that field of the request which this reply answers"""
     _check_numbers(wire.term)
     return RequestVoteReply(wire.term, wire.vote_granted, pre_vote)
 
@@ -137,7 +137,7 @@ def append_reply_from_wire(wire: raft_pb2.AppendEntriesResponse) -> AppendEntrie
 
 
 def snapshot_to_wire(message: InstallSnapshot, cluster_id: str) -> Iterator[raft_pb2.InstallSnapshotRequest]:
-    """Yield the messages of the stream."""
+    """Encode a snapshot, and yield the messages of its gRPC stream."""
     snapshot = message.snapshot
     yield raft_pb2.InstallSnapshotRequest(
         cluster_id=cluster_id,
@@ -153,7 +153,7 @@ def snapshot_to_wire(message: InstallSnapshot, cluster_id: str) -> Iterator[raft
 
 
 def snapshot_from_wire(first: raft_pb2.InstallSnapshotRequest, data: bytes) -> InstallSnapshot:
-    """first: the first message of the stream. data: that of all messages."""
+    """Decode a snapshot. first: the first message of its stream. data: the joined data of all messages"""
     _check_numbers(first.term, first.last_index, first.last_term)
     if len(data) != first.size_bytes:
         raise BadMessageError(f"the snapshot has {len(data)} bytes, expected {first.size_bytes}")

@@ -33,7 +33,7 @@ from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """peers: {node id: "host:port"} of the other voters, as dialled from here."""
+    """The settings of one node. peers: {node id: "host:port"} of the other voters, as dialled from here"""
 
     node_id: str
     cluster_id: str

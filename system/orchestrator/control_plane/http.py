@@ -19,7 +19,7 @@ READ_TIMEOUT_S = 0.8
 
 
 class HttpServer:
-    """peers: {node id: gRPC address}, to name the leader's address."""
+    """A node's HTTP server. peers: {node id: gRPC address}, from which it names the leader's address"""
 
     def __init__(
         self, driver: Driver, registry: Registry, metrics: Metrics, peers: Mapping[str, str]
@@ -35,7 +35,7 @@ class HttpServer:
         self._runner = web.AppRunner(application, access_log=None)
 
     async def start(self, address: str) -> None:
-        """Raises OSError if it cannot listen on the address."""
+        """Start to listen on the address. Raises OSError if that fails."""
         host, _, port = address.rpartition(":")
         await self._runner.setup()
         await web.TCPSite(self._runner, host, int(port), reuse_address=True).start()
@@ -50,9 +50,11 @@ class HttpServer:
         )
 
     async def _cluster_state(self, _request: web.Request) -> web.Response:
-        """Answers with the workers if this node leads.
-        Otherwise with 421 and the leader's id and gRPC address, or with 503 if no leader is known
-        or the leader cannot confirm its leadership in time."""
+        """Answer with the list of workers if this node leads.
+
+        Otherwise answer 421 with the leader's id and gRPC address. Answer 503 if no leader is known,
+        or if the leader cannot confirm its leadership in time.
+        """
         leader: str | None = None
         # A linearizable read, since a new leader's state may still lack what the last leader acknowledged.
         with contextlib.suppress(TimeoutError):

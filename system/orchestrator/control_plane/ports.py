@@ -36,7 +36,7 @@ class Reporter(Protocol):
         """Return a command if one is due. A leader asks at least once between two of Raft's heartbeats."""
 
     def note_applied(self) -> None:
-        """Look at the state machine, which has applied entries or a snapshot. Every node calls this."""
+        """React after the state machine has applied entries or a snapshot. Every node calls this."""
 
 
 class EventLog(Protocol):

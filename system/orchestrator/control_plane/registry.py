@@ -55,7 +55,7 @@ class Registry:
         self._heard_s: dict[str, float] = {}
 
     def hear(self, worker_id: str) -> None:
-        """Notes a sign of life of a worker."""
+        """Record a sign of life from a worker."""
         self._forget_earlier_terms()
         self._heard_s[worker_id] = self._now_s()
 

@@ -44,7 +44,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class ReadDone:
-    """value: the query's result, from the state after exactly the first `applied_index` entries."""
+    """A completed read. value: the query's result, from the state after exactly the first `applied_index` entries"""
 
     value: Any
     applied_index: int
@@ -86,9 +86,10 @@ class _PendingRead:
 
 
 class Replica:
-    """Inputs: on_message, on_time, on_durable, on_snapshot, submit, read.
+    """One node's Raft core, connected to its state machine, disk, transport and event log.
 
-    Inputs have no effect outside until the caller calls flush, once for each batch of inputs.
+    Its inputs are on_message, on_time, on_durable, on_snapshot, submit and read.
+    They have no effect outside until the caller calls flush, once for each batch of inputs.
     flush calls each `done` callback exactly once, unless the process dies first.
     If a callback submits something, that needs another flush.
 
@@ -162,7 +163,7 @@ class Replica:
             self.node.propose(now_ns, EntryKind.COMMAND, command)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> str | None:
-        """Return None, or the reason if the message was refused because no correct voter sends it."""
+        """Handle a peer's message. Return None, or the reason for refusing one that no correct voter sends."""
         try:
             self.node.on_message(now_ns, src, message)
         except MessageRefusedError as error:
@@ -170,18 +171,18 @@ class Replica:
         return None
 
     def on_durable(self, now_ns: int, mark: int) -> None:
-        """Every record up to `mark` has been synced."""
+        """Note that every record up to `mark` has been synced."""
         self.node.on_durable(now_ns, mark)
 
     def on_snapshot(self, snapshot: Snapshot) -> None:
-        """The snapshot that the disk was saving is durable."""
+        """Note that the snapshot which the disk was saving is now durable."""
         self._saving = False
         if not self.node.needs(snapshot):
             self._prepared = None
         self.node.on_snapshot(snapshot)
 
     def submit(self, now_ns: int, kind: EntryKind, command: bytes, done: Callable[[Outcome], None]) -> None:
-        """Proposes an entry. `done` gets its outcome."""
+        """Propose an entry. `done` is called with its outcome."""
         try:
             index = self.node.propose(now_ns, kind, command)
         except NotLeaderError as error:
@@ -211,7 +212,7 @@ class Replica:
         )
 
     def flush(self, now_ns: int) -> None:
-        """Persists, logs events, applies, sends and answers, in this order, as far as each is due."""
+        """Persist records, log events, apply entries, send messages and answer requests, in this order, as due."""
         outputs = self.node.take(now_ns)
         if outputs.records:
             self.persist(now_ns, outputs.records, outputs.mark)
@@ -241,7 +242,7 @@ class Replica:
                 done(outcome)
 
     def persist(self, now_ns: int, records: list[Record], mark: int) -> None:
-        """Hands records to the disk. They are durable once the disk reports so, through on_durable."""
+        """Hand records to the disk. They are durable once the disk reports so through on_durable."""
         self._disk.write(records, mark)
 
     def _note_boot(self, recovered: Recovered) -> None:
@@ -365,7 +366,7 @@ class Replica:
                 self._answer(pending.done, ReadDone(value, self.applied_index))
 
     def _give_up_lost_tenure(self) -> None:
-        """Answers every request that is pending from a term in which this node no longer leads."""
+        """Answer every request that is pending from a term in which this node no longer leads."""
         node = self.node
         tenure = node.current_term if node.state is State.LEADER else None
         # Without a change there may still be requests of a tenure that began and ended since the last flush.

@@ -13,14 +13,14 @@ from crosswind.system.orchestrator.pb.worker_pb2_grpc import WorkerRegistryServi
 
 
 class Service(OrchestratorServiceServicer, WorkerRegistryServiceServicer):
-    """Both services. Every method does the same: `requests` tells requests apart by their type."""
+    """Implements both gRPC services. All methods share one handler, since `requests` tells requests apart by type."""
 
     def __init__(self, requests: Requests, driver: Driver) -> None:
         self._requests = requests
         self._driver = driver
 
     async def serve(self, request: Any, context: grpc.aio.ServicerContext[Any, Any]) -> Any:
-        """Answers one call."""
+        """Answer one gRPC call."""
         answer = self._requests.begin(request)
         match answer:
             case Proposal(kind, command):

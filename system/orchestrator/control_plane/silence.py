@@ -25,7 +25,7 @@ STEP, SMALL_STEP = 0.5, 0.05
 
 
 class ReplicatedRegistry(Registry):
-    """A registry that counts on where the last leader stopped. It becomes the replica's `reporter`."""
+    """A registry that continues the previous leader's count of silence. It becomes the replica's `reporter`."""
 
     def __init__(
         self, replica: Replica, offline_after_s: float, now_s: Callable[[], float] = time.monotonic
@@ -75,7 +75,7 @@ class ReplicatedRegistry(Registry):
             self._applied, self._applied_s = self._replica.machine.silent_ms, self._now_s()
 
     def _count(self) -> None:
-        """Bring every worker's silence up to now."""
+        """Update how long each worker has been silent."""
         self._forget_earlier_terms()
         now_s = self._now_s()
         tenure = self._replica.node.current_term if self._replica.is_current else None

@@ -34,7 +34,7 @@ def resolve(name: str) -> Mutant | None:
 
 
 def plant(name: str) -> None:
-    """Plant the bug in this process for ever. For real nodes."""
+    """Plant the bug in this process permanently. Real nodes use this."""
     for mutant in _with_others(name):
         place = mutant.place
         setattr(place.find(), place.method, place.override)
@@ -42,7 +42,7 @@ def plant(name: str) -> None:
 
 @contextlib.contextmanager
 def planted(name: str | None) -> Iterator[None]:
-    """Plant the bug in this process for the length of a `with`. For the simulator. None: no bug."""
+    """Plant the bug in this process for the length of a `with` block. The simulator uses this. None plants no bug."""
     with contextlib.ExitStack() as stack:
         for mutant in _with_others(name) if name is not None else ():
             stack.enter_context(replaced(mutant.simulated or mutant.place))

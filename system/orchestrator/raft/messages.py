@@ -29,7 +29,7 @@ class RequestVote:
 
 @dataclass(slots=True)
 class RequestVoteReply:
-    """term: the voter's current term; for a granted pre-vote, the term that was asked about."""
+    """A voter's answer. term: the voter's current term; for a granted pre-vote, the term that was asked about"""
 
     term: int
     vote_granted: bool

@@ -41,9 +41,9 @@ class MessageRefusedError(ValueError):
 
 
 class RaftNode(Election):
-    """Inputs: on_message, on_time, on_durable, on_snapshot, propose, request_read.
-    After a batch of inputs, `take` returns the work to be done. All times come from one monotonic clock.
+    """A complete Raft node. Its inputs are on_message, on_time, on_durable, on_snapshot, propose and request_read.
 
+    After a batch of inputs, `take` returns the work to be done. All times come from one monotonic clock.
     Any input may raise RaftInvariantError: then the node must stop and send nothing more.
     """
 
@@ -65,7 +65,7 @@ class RaftNode(Election):
             self.broadcast_heartbeat(now_ns)
 
     def on_durable(self, now_ns: int, mark: int) -> None:
-        """Every record up to `mark` is synced."""
+        """Note that every record up to `mark` is synced."""
         self.note_durable(mark)
         if self.state is State.LEADER:
             self.advance_commit()
@@ -73,7 +73,7 @@ class RaftNode(Election):
             self.count_own_vote(now_ns)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> None:
-        """Raises MessageRefusedError for a message that no voter of this cluster can have sent."""
+        """Handle a peer's message. Raises MessageRefusedError if no voter of this cluster can have sent it."""
         self._check(src, message)
         if message.term > self.current_term and not _is_hypothetical(message):
             self.become_follower(now_ns, message.term)

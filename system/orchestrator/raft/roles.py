@@ -20,14 +20,14 @@ class State(Enum):
 
 @dataclass(frozen=True, slots=True)
 class RaftConfig:
-    """voters: the ids of all voters, this node's included
+    """The settings of a Raft node. Raises ValueError for values with which no cluster can work.
+
+    voters: the ids of all voters, this node's included
     election_min_ns, election_max_ns: the range of the random election timeouts
     max_inflight: how many batches may be sent to a follower before it acknowledges the first
     snapshot_entries: take a snapshot after so many applied entries; the log keeps a tenth as many before it
     snapshot_retry_ns: the time after which a leader sends a snapshot again
     tick_ns: how often a leader tells the state machine, through the log, that time has passed
-
-    Raises ValueError for values with which no cluster can work.
     """
 
     node_id: str

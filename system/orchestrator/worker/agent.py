@@ -78,7 +78,7 @@ class Agent:
         )
 
     async def _heartbeat_until_lost(self) -> None:
-        """Return when the leader does not answer, no longer leads, or does not know this worker."""
+        """Send heartbeats until the leader does not answer, no longer leads, or does not know this worker."""
         now_s = asyncio.get_running_loop().time
         next_s = now_s() + self._interval_s
         while True:

@@ -41,7 +41,7 @@ def translated(doing: str) -> Iterator[None]:
 
 
 def _from_answer(doing: str, response: Mapping[str, Any]) -> StoreError:
-    """response: as in botocore's ClientError."""
+    """Return the error that matches the store's answer. response: as in botocore's ClientError"""
     error = response.get("Error", {})
     metadata = response.get("ResponseMetadata", {})
     code, status = error.get("Code", "unknown"), metadata.get("HTTPStatusCode", 0)
