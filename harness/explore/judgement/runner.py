@@ -99,6 +99,8 @@ class CaseRunner(Runner):
         if len(self.expected.case.actions) == 1:
             return self.survey()[-1]
         self._run_race()  # the search judges this order when it tries it
+        # A reset does not stop a worker, so what is left of its job would appear in the state of the first trial.
+        self.bench.settle(lambda _: self.bench.quiet_s, self.bench.within_s)
         return Trial(None, messages=[*self.messages])
 
     def survey(self) -> list[Trial]:

@@ -87,7 +87,9 @@ class Race:
             for place, (got, wanted) in enumerate(zip(self._replies, nearest.replies, strict=True))
             if wanted
         ]
-        return Finding(Rule.SERIAL, case, sentence, ["replies"], rows=rows)
+        return Finding(
+            Rule.SERIAL, case, sentence, ["replies"], rows=[it for it in rows if it.found != it.expected]
+        )
 
     def _fits(self, end: _End, place: int) -> bool:
         """Tell whether an action's reply allows this end. An error allows any."""
