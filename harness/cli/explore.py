@@ -33,7 +33,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         nargs="*",
         metavar="NAME",
         help="a command or a recorded request, which gets the faults; or two that race, such as pay+refund"
-        " (default: each under faults and against itself, and of a recording the pairs too)",
+        " (default: each under faults, against itself, and against those that change a common table)",
     )
     add = parser.add_argument_group("usual flags").add_argument
     add("--record", action="store_true", help="record what you click in a browser, until you press Enter")

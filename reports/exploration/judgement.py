@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
@@ -12,6 +13,7 @@ from crosswind.checkers.words import count
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import race_text, text
 from crosswind.reports.exploration.finding import Finding
+from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
     BLIND_SPOTS,
@@ -22,11 +24,21 @@ from crosswind.reports.exploration.result import (
     Outcome,
     Trial,
 )
-from crosswind.reports.words import shorten, visible
+from crosswind.reports.words import OUTCOME, shorten, visible
 
 # The unit in the account of a recording that has failed or is empty. No consent to gaps lets that pass.
 RECORDINGS = "recordings"
 _MOST_ROWS, _MOST_STEPS = 6, 24
+# The arguments that the reasons for gaps name, and their flags.
+_FLAGS = {
+    r"time_limit_s=(\S+)": r"--time-limit \1s",
+    r"budget_s=(\S+)": r"--budget \1s",
+    r"fail_fast, or pytest's -x": "-x, or --fail-fast",
+}
+_ORDERS = (
+    f"In an order, A:2 B:1 means two steps of the first action, then one of the second. After a number, {SLOW} means"
+    f" that the last reply is slow, {TO_ITS_END} that polling goes on, and {AT_ONCE} that the next step comes at once."
+)
 
 
 @dataclass(slots=True)
@@ -137,9 +149,8 @@ def headline(result: Judgement) -> str:
     if new:
         return f"{count(new, 'new finding' if known else 'finding')} in {trials}"
     if result.validity is Validity.YES:
-        return f"no {'new ' if known else ''}finding in {trials}" + (
-            "" if result.complete else ", but the exploration is incomplete"
-        )
+        said = f"no {'new ' if known else ''}finding in {trials}"
+        return said if result.complete else f"{said}, but the exploration is incomplete{_untried(result)}"
     if result.validity is Validity.VACUOUS:
         idle = [it.problem for it in result.idle_cases]
         return f"vacuous: {idle[0] if idle else result.recording_problem or 'nothing was judged'}"
@@ -151,6 +162,13 @@ def headline(result: Judgement) -> str:
     if not result.finished:
         reasons.append("the exploration was interrupted")
     return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps'}"
+
+
+def _untried(result: Judgement) -> str:
+    missed = [
+        f"{it.unit}: {it.missed:,}" for it in result.account.counts if it.missed and it.unit != BLIND_SPOTS
+    ]
+    return f" (untried {', '.join(missed)})" if missed else ""
 
 
 def case_line(case: CaseResult) -> str:
@@ -212,12 +230,20 @@ def merged(result: Judgement) -> list[str]:
     own = {key: size for key, size in sizes.items() if key[0] not in (FAULTS, PAIRS, ORDERS)}
     lines = [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in own.items()]
     if rest := sum(sizes.values()) - sum(own.values()):
-        lines.append(f"{count(rest, 'more trial')} would repeat others, or do not apply; the report says why")
+        lines.append(
+            f"not tried: {count(rest, 'more trial')}, assumed to repeat others or not to apply; the report says why"
+        )
     return lines
 
 
-def summary(result: Judgement) -> str:
-    """Return the findings, what was excused or not covered, and the verdict."""
+def _with_flags(gap: str) -> str:
+    for argument, flag in _FLAGS.items():
+        gap = re.sub(argument, flag, gap)
+    return gap
+
+
+def summary(result: Judgement, *, names_flags: bool = False) -> str:
+    """Return the findings, what was excused or not covered, and the verdict. names_flags: for the command line"""
     lines = [it for finding in result.new_findings for it in ("", *finding_lines(result, finding))]
     sections = {
         "Known": [f"{it.name}: {it.sentence}" for it in result.findings if it.is_known],
@@ -225,11 +251,15 @@ def summary(result: Judgement) -> str:
         "Not judged": [case_line(it) for it in result.cases if it.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
-        "Not covered": result.gaps,
+        "Not covered": [*map(_with_flags, result.gaps)] if names_flags else result.gaps,
     }
     for title, entries in sections.items():
         lines += ["", f"{title}:", *(f"    {it}" for it in entries)] if entries else []
+    has_failed = any(it.order for it in result.having(Outcome.FAIL, Outcome.FLAKY))
+    if has_failed or result.account.count(ORDERS).missed:
+        lines += ["", _ORDERS]
     if result.validity is Validity.UNKNOWN and (links := result.blocking_links):
         lines.append(f"To accept the gaps of single links, set allow_gaps = {json.dumps(links)}.")
-    lines += ["", headline(result), *([f"Report: {result.report}"] if result.report else [])]
+    verdict = f"{OUTCOME[result.validity]}  {headline(result).removeprefix(f'{result.validity.value}: ')}"
+    lines += ["", *([f"Report: {result.report}"] if result.report else []), verdict]
     return "\n".join(map(visible, lines))

@@ -200,7 +200,9 @@ class _Session:
             else [roles.expand(it, env) for it in self._command]
         )
         print(f"recording what the command sends to $URL, which is {self.url}", flush=True)
-        return shell.run(words, env, Path.cwd())
+        code = shell.run(words, env, Path.cwd())
+        print(flush=True)  # the command has our terminal, and may not have ended its last line
+        return code
 
     def _wait(self) -> int:
         print(f"Open {self.url} and use the application. Press Enter here when you are done.", flush=True)

@@ -91,6 +91,7 @@ def explore_cases(
     cases:   or a function that records them on the running cluster, and enters what it leaves out in the account
     faults:  by default all, but for those that probably repeat others. With "race" alone, only races are explored
     folder:  the user's own, in which the programs run
+    prints_summary: whether this is the command line, whose summary names flags in place of arguments
     command: returns the shell line that explores one case again. The other arguments are those of `explore`
     """
     trial, limits = os.environ.get(TRIAL_VARIABLE, ""), limits_of(fail_fast, time_limit_s)
@@ -127,7 +128,7 @@ def explore_cases(
     if why_one and job_count > 1:
         print(f"jobs={jobs!r} has no effect: {why_one}")
     with (
-        reporting(result, lambda: summary(result)),
+        reporting(result, lambda: summary(result, names_flags=prints_summary)),
         closing(Progress(result, limits)) as progress,
         closing(runner.scenario),
         closing(runner),
@@ -138,7 +139,7 @@ def explore_cases(
         except StoreError as error:
             raise PlanError(str(error)) from None
     if prints_summary:
-        print(summary(result), flush=True)
+        print(summary(result, names_flags=True), flush=True)
     return result
 
 

@@ -12,13 +12,15 @@ from crosswind.harness.explore.judgement.comparison import Comparison, is_used_t
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged
 from crosswind.harness.explore.judgement.replies import admits_failure, with_status
+from crosswind.harness.explore.judgement.runner import CaseRunner
 from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
+from crosswind.harness.explore.stopping import Limits, Stopped, note_stop
 from crosswind.reports.exploration.finding import Finding, Rule
-from crosswind.reports.exploration.judgement import CaseResult, Judgement
+from crosswind.reports.exploration.judgement import CaseResult, Judgement, summary
 from crosswind.reports.exploration.page import write_report
-from crosswind.reports.exploration.result import Outcome, Point, Trial
+from crosswind.reports.exploration.result import FAULTS, ORDERS, Outcome, Point, Trial
 
 NOW = datetime.now(UTC).isoformat()
 
@@ -263,6 +265,39 @@ def test_two_deletes_may_both_succeed_but_two_uses_of_a_voucher_may_not():
     gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
     assert not race(gone, gone, serial, [ok(), ok()], gone, "POST /vouchers/*/remove")
     assert race(gone, gone, serial, [ok(), ok()], gone).name == "serial:redeem+redeem:replies"
+
+
+def test_a_race_shows_only_the_replies_that_differ():
+    gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
+    [row] = race(gone, gone, serial, [ok(), ok()], gone).rows
+    assert "200" in row.found and "404" in row.expected
+
+
+def test_the_work_of_a_warm_up_has_ended_before_the_first_order():
+    done = []
+    runner = SimpleNamespace(
+        expected=SimpleNamespace(case=Case((Action("bill", print),) * 2)),
+        bench=SimpleNamespace(quiet_s=1.3, within_s=5, settle=lambda patience, _: done.append(patience(()))),
+        _run_race=lambda: done.append("race"),
+        messages=[],
+    )
+    CaseRunner.start(runner)
+    assert done == ["race", 1.3]
+
+
+def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
+    result = Judgement("", "t", False, "", 1, False, finished=True, report="report.html")
+    result.cases.append(CaseResult("pay", ["pay"], trials=1, validity=Validity.YES))
+    result.account.add(FAULTS, "pay: crash", 38)
+    result.account.leave_out(ORDERS, "pay+pay: A:1~", "budget_s=60 was used up")
+    with pytest.raises(Stopped) as stop:
+        Limits(False, -100).check(result)
+    note_stop(result, str(stop.value))
+    said = summary(result, names_flags=True)
+    last = said.splitlines()[-1]
+    assert last.startswith("PASS  no finding") and last.endswith("incomplete (untried faults: 38, orders: 1)")
+    assert "--time-limit -100s was" in said and "--budget 60s was" in said and "~ means" in said
+    assert "_s=" not in said and "time_limit_s=" in summary(result)
 
 
 def test_two_removals_may_both_set_a_flag_but_not_both_take_the_last_item():

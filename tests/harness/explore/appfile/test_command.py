@@ -64,7 +64,7 @@ def test_the_guide_leads_to_a_finding(tmp_path):
     assert whole.split()[:4] == ["crosswind", "explore", "app.toml", "#"]  # the wheel's tests run this one
     assert run(race, tmp_path)[0] == 0
     code, said = run(recorded, tmp_path)
-    assert code == 1 and "Not covered" not in said, said
+    assert code == 1 and "Not covered" not in said and "\nrecorded 1 request" in said, said
     code, said = run(re.search("Repeat: (.*)", said)[1], tmp_path)
     assert code == 1 and "1 finding in 1 trial" in said, said
 
@@ -98,9 +98,9 @@ def start(line, folder):
 @pytest.mark.parametrize(
     ("script", "code", "said"),
     [
-        ("true", 3, "vacuous: no request arrived"),
-        pytest.param("'curl -s $URL/'", 3, "vacuous: no request changed the stores", marks=pytest.mark.long),
-        ("'curl -sX POST $URL/pay/1; exit 5'", 2, "unknown: the recorded command exited with 5"),
+        ("true", 3, "VACUOUS  no request arrived"),
+        pytest.param("'curl -s $URL/'", 3, "VACUOUS  no request changed the stores", marks=pytest.mark.long),
+        ("'curl -sX POST $URL/pay/1; exit 5'", 2, "UNKNOWN  the recorded command exited with 5"),
     ],
 )
 def test_a_recording_that_shows_nothing_is_not_green(script, code, said, example):
