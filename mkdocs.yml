@@ -21,6 +21,7 @@ theme:
       scheme: slate
       primary: blue grey
       toggle: { icon: material/weather-sunny, name: Switch to light mode }
+extra_css: [site.css]
 markdown_extensions:
   - pymdownx.highlight
   - pymdownx.superfences

@@ -19,6 +19,8 @@ ROOT = Path(__file__).resolve().parents[1]
 _ARGUMENT = re.compile(r"^([a-z_]+(?:, [a-z_]+)*): +", re.MULTILINE)
 # An example is indented, and follows an empty line.
 _EXAMPLE = re.compile(r"(?<=\n\n)((?: {4}.*\n\n?)+)")
+# On a phone, the theme would break a name in a table at any letter. Without that, the table scrolls.
+_STYLE = ".md-typeset td code { word-break: normal; }\n"
 # The API reference has the exported names in this order.
 TASKS = {
     "Explore an application": "explore Rules Exploration ExplorationFailed IncompleteExploration Command new_key",
@@ -54,7 +56,10 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         for path in sorted({*pages, *filter(Path.is_file, linked)})
     ]
     theme = [file for file in files if file.src_dir != config.docs_dir]
-    return Files([*theme, *ours, File.generated(config, "api.md", content=api_page())])
+    made = {"api.md": api_page(), "site.css": _STYLE}
+    return Files(
+        [*theme, *ours, *(File.generated(config, name, content=text) for name, text in made.items())]
+    )
 
 
 class ListArguments(griffe.Extension):
