@@ -1,4 +1,4 @@
-"""Runs as functions, for use in anybody's own tests."""
+"""The function `crosswind.run`, for use in a project's own tests."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ def run(
 
 
 def _is_the_tests(word: Reference) -> bool:
-    """Return whether an object may share state with the test, so that both need one process."""
+    """Return whether an object may share state with the test, so that both must stay in one process."""
     return not (word.loadable and word.thing.__module__.startswith("crosswind."))
 
 

@@ -91,9 +91,9 @@ class KeywordError(PlanError, TypeError):
 
 
 def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
-    """Make a function answer a wrong keyword with the right one, and a wrong type with the expected one.
+    """Decorate a function so that its errors name the right keyword for a wrong one, and the expected type.
 
-    Types are compared only once the function has stumbled, so that every value that works stays allowed.
+    Types are checked only after the function has failed, so that every value that works stays allowed.
     """
     signature = inspect.signature(function)
     parameters = signature.parameters

@@ -54,13 +54,14 @@ class Client(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A place for one client process at a time: where it is, and how it behaves.
+    """A place for one client process at a time, which decides the client's site and its behaviour.
 
-    Slots go through the sites in turn. Every other one retries; of each four, two may turn to any node and two are
-    pinned to the node of their site, so that twelve have every behaviour in every place. Those that are pinned and
-    do not retry only read: a write to a leader that was cut off hangs, and its client sees nothing of what goes
-    wrong there.
-    role: that of the nodes which it talks to; "": the system's usual ones
+    Slots are assigned to the sites in turn. Every second slot retries. Of every four, two may use any node and two
+    are pinned to their site's node. So twelve slots cover every behaviour at every site.
+    Pinned slots that do not retry only read: a write to an isolated leader hangs, so its client would not see what
+    goes wrong there.
+
+    role: the role of the nodes that its client talks to; "": the system's usual nodes
     extra_s: how much longer than usual its client waits for an answer
     """
 

@@ -1,4 +1,4 @@
-"""Records what clients do and see in anybody's own tests, and judges it."""
+"""Records the operations of clients in a project's own tests, and judges them."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class Recording:
 
 
 def _client() -> object:
-    """Return what does one thing at a time: the running task, or else the thread."""
+    """Return the identity of the current client: the running task, or else the thread."""
     try:
         task = asyncio.current_task()
     except RuntimeError:

@@ -1,4 +1,4 @@
-"""The import of tests that `crosswind shrink` writes. It is a file, so that type checkers find it."""
+"""The module that tests written by `crosswind shrink` import. It is a real file, so that type checkers find it."""
 
 from crosswind.harness.search.replay import SEEDS, WHAT, PartedError, found_again, replay
 

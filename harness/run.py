@@ -91,15 +91,19 @@ class UnsavedViolationError(RecordError, AssertionError):
 
 
 def again(plan: Plan, runs: Path, schedule: Sequence[Step] | None, tuning: object) -> Result:
-    """Runs a plan under this schedule, tuned like this in the simulator."""
+    """Run a plan once with this schedule and, in the simulator, with this tuning."""
     return _once(plan, runs, lambda progress: None, schedule, tuning)
 
 
 def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda progress: None) -> Result:
-    """Runs a plan to its report. A run that could not decide about time bounds alone, because the host was
-    too slow, is repeated once; both are kept. Raises KeyboardInterrupt after saving; of a user's system also
-    what ended the run early, such as a bug in its client, unless the verdict is no. Raises RecordError if the
-    run cannot be saved, and InternalError after an error inside Crosswind, unless the verdict is no."""
+    """Run a plan, judge it and write its report.
+
+    If only time bounds stay undecided because the host was too slow, the run is repeated once. Both runs are kept.
+
+    Raises RecordError if the run cannot be saved, and KeyboardInterrupt after saving.
+    Unless the verdict is no, it also raises InternalError after an error inside Crosswind and, for a user-defined
+    system, the error that ended the run early, such as a bug in its client.
+    """
     __tracebackhide__ = True
     result = _once(plan, runs, show)
     if only_time_undecided(result.verdicts):
@@ -195,7 +199,7 @@ def _raise_internal(crash: BaseException | None, judged: Run, trial: Trial) -> N
 
 
 def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> None:
-    """Raise what ended a run early, unless the verdict says enough."""
+    """Raise the error that ended a run early, unless the verdict already explains it."""
     __tracebackhide__ = True
     if not isinstance(crash, Exception):
         raise crash
@@ -317,7 +321,7 @@ class _Run:
         observations.clear()
 
     def save(self, crash: BaseException | None) -> None:
-        """Writes everything but the verdicts."""
+        """Write all files of the run except the verdicts."""
         trial, watch = self.trial, self.trial.watch
         trial.recorder.close()
         trial.note_end(self.directory.path / "nodes")
@@ -329,7 +333,7 @@ class _Run:
         self.directory.write_run(self._meta(_status(crash)))
 
     def publish(self, judged: Run, runs: Path) -> None:
-        """List the run as the latest. Raises what kept a part of it from being saved."""
+        """List the run as the latest. If a part of it could not be saved, raise that error."""
         __tracebackhide__ = True
         with self.saving():
             self.directory.mark_latest()

@@ -119,7 +119,7 @@ class Progress:
 
 
 class Trial:
-    """Everything found on the way is kept, so that a crash loses nothing.
+    """One run in progress. It keeps everything that it finds on the way, so that a crash loses nothing.
 
     schedule: the faults; None: those of the plan's file, or drawn
     """
@@ -154,7 +154,7 @@ class Trial:
         self.enter("start")
 
     def prepare(self, cluster: Cluster) -> None:
-        """Draws the schedule, where none was given, and notes who is there."""
+        """Record the cluster's nodes and faults in the facts, and draw the schedule if none was given."""
         self.facts |= {
             "nodes": list(cluster.nodes),
             "workers": list(cluster.workers),
@@ -193,7 +193,10 @@ class Trial:
         return paced([self._system.adapt(step, cluster) for step in steps], self.plan.pace)
 
     def _turns(self, cluster: Cluster) -> Turns:
-        """Only one kind begins with the leader. Otherwise a run with one fault of each would never hit all nodes."""
+        """Return the faults that take turns. Only one kind begins with the leader.
+
+        Otherwise a run with one fault of each kind would never hit all nodes.
+        """
 
         def draft(word: str, seed: int, fail_over: bool) -> Schedule:
             length_s = max(DRAFT_S, self._faults[self._aimed[word].name].min_time_s)
@@ -205,8 +208,10 @@ class Trial:
         return Turns(words, self.plan.seed, draft, self.plan.pace, first)
 
     def _must_fail_over(self, word: str, cluster: Cluster) -> bool:
-        """Return whether a nemesis is to hit the leader first. In the simulator it is not: there a seed names one
-        exact run for good, and a sweep tries thousands."""
+        """Return whether a nemesis must hit the leader first.
+
+        In the simulator it never must: there a seed always names the same run, and a sweep tries thousands of seeds.
+        """
         aim = self._aimed[word].aim
         aimed = aimed_at(cluster, aim) if aim else cluster.nodes
         return not self.clock.virtual and len({*aimed} & {*self._system.candidates(cluster)}) > 1
@@ -227,7 +232,7 @@ class Trial:
             self.clock.run(run(Path(scratch)))
 
     async def run(self, cluster: Cluster, logs: Path | None) -> None:
-        """From the cluster's start to its end. logs: where the nodes' logs go, None: nowhere."""
+        """Run the trial from the cluster's start to its end. logs: where the nodes' logs go; None: nowhere"""
         try:
             await cluster.start()
             async with self._background(cluster) as watch, asyncio.TaskGroup() as group:
@@ -349,8 +354,10 @@ class Trial:
 
     @property
     def _recovery_deadline_s(self) -> float:
-        """A swarm's election timeouts may be so close together that votes split for a while; and where time
-        is virtual, waiting costs nothing."""
+        """Return how long the system may take to recover. In the simulator the deadline is longer.
+
+        A swarm's election timeouts may be so close that votes split for a while, and virtual time costs nothing.
+        """
         if self.clock.virtual:
             return 3 * RECOVERY_DEADLINE_S
         stuck = self.harm is not None and self.harm.stuck  # then nobody can expect the system to recover
@@ -358,7 +365,7 @@ class Trial:
 
     @contextlib.asynccontextmanager
     async def _background(self, cluster: Cluster) -> AsyncIterator[Watch]:
-        """Watching, and the live line, while the run goes on."""
+        """Watch the cluster and show the progress in the background, for the length of the block."""
         self.watch = self._progress.watch = Watch(cluster, self.clock)
         tasks = [asyncio.create_task(self.watch.run()), asyncio.create_task(self._show_often(cluster))]
         try:

@@ -16,7 +16,10 @@ LOOP_TICK_S = 0.02
 
 
 class Watch:
-    """`status` is each node's latest answer; `loop_lag_ns` the worst lateness of our own event loop."""
+    """Polls the nodes' status during a run.
+
+    status: each node's latest answer. loop_lag_ns: the longest delay of the harness' own event loop
+    """
 
     def __init__(self, cluster: Cluster, clock: Clock) -> None:
         self._cluster = cluster
@@ -33,7 +36,7 @@ class Watch:
         return self._asking
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Watch the cluster until the task is cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._every(STATUS_INTERVAL_S, self._observe))
             group.create_task(self._every(WORKERS_INTERVAL_S, self.ask_for_workers))
@@ -42,7 +45,7 @@ class Watch:
 
     @property
     def leader(self) -> tuple[str, int] | None:
-        """The leader of the highest term that lately said it was one."""
+        """Return (node, term) of the node with the highest term whose latest status says that it leads, or None."""
         leaders = [s for s in self.status.values() if s["role"] == "leader"]
         best = max(leaders, key=lambda s: s["term"], default=None)
         return (best["node"], best["term"]) if best is not None else None

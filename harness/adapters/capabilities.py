@@ -29,7 +29,10 @@ P = TypeVar("P")
 
 
 class Claim(Generic[P]):
-    """Classes that implement the protocol P, as their subclasses do. capabilities: separated by spaces"""
+    """A claim that some classes, and their subclasses, implement the protocol P.
+
+    capabilities: the names of the claimed capabilities, separated by spaces
+    """
 
     def __init__(self, capabilities: str, *classes: type[P]) -> None:
         self.capabilities, self.classes = capabilities.split(), classes

@@ -34,12 +34,12 @@ class _HasAll(type):
 
 
 class Most(Led, metaclass=_HasAll):
-    """A user's class with every method that there may be."""
+    """A user's class with all optional methods."""
 
     versions, upgrade_requires = ("1", "2"), None
 
 
 def faults(way: str, system: type[Any] = Most) -> list[str]:
-    """Return the nemeses that do something. system: what a user's class has"""
+    """Return the nemeses that a backend supports, except "none". system: the user's class to assume"""
     names = orchestrator.supported(way) if way in CLUSTERS else supported(WAYS[way], system)
     return [name for name in names if name != "none"]

@@ -185,9 +185,9 @@ class _Clients(Clients):
 
 
 class _Phases:
-    """Needs no roll call: the nodes' event logs show whether each has caught up.
+    """The phases of a run of the orchestrator. They need no roll call: event logs show whether a node has caught up.
 
-    A wait that runs out raises nothing: the checkers judge what did not come.
+    A wait that times out does not raise, since the checkers report what is missing.
     """
 
     def __init__(self, cluster: Clouds, load: Load, watch: Watch) -> None:
@@ -223,7 +223,7 @@ class _Phases:
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}
 
     def _workers_online(self, since_ns: int) -> bool:
-        """Return whether the leader has called all workers online since this time."""
+        """Return whether the leader has reported all workers as online since this time."""
         states, workers = self._watch.worker_states, self._cluster.workers
         if not states or states[-1]["time_ns"] < since_ns:
             return not workers

@@ -91,7 +91,7 @@ CLIENT_METHODS = sorted(
 
 
 class Subject(System[Described]):
-    """A described system. Raises PlanError if its class lacks something.
+    """A user-defined system as a system under test. Raises PlanError if its class lacks something.
 
     word: the value of --system. system: the class, or an object of it
     """
@@ -140,7 +140,7 @@ class Subject(System[Described]):
         return supported(backend_of(self.description, network), self.description)
 
     def layout(self, nodes: int) -> Layout:
-        """Return its nodes: so many, unless the class names them."""
+        """Return the layout of its nodes. There are `nodes` of them, unless the class names its own."""
         if nodes not in self._layouts:
             with self._refusing():
                 self._layouts[nodes] = self.backend.layout_of(
@@ -251,7 +251,7 @@ class Subject(System[Described]):
             machines.check_machines(plan.ssh, self.description, roles, plan.needs)
 
     def _check_aims(self, plan: Plan) -> None:
-        """Refuse faults of processes, disks and clocks that could fall on a server which we have not started."""
+        """Refuse faults of processes, disks and clocks that could hit a server which Crosswind has not started."""
         for role, (word, (name, aim)) in itertools.product(
             self.description.external, plan.aimed_faults.items()
         ):
@@ -437,7 +437,7 @@ class _Phases:
 
 
 def _immovable(plan: Plan) -> str:
-    """Return why the objects of a plan cannot get to the hosts; "" if they can."""
+    """Return why a plan's objects cannot be copied into the process on the clients' host; "" if they can."""
     from crosswind.harness.on_hosts import uncopyable
 
     for word in () if has_own_host() or can_move_test() else plan.references:

@@ -19,8 +19,11 @@ _SIMULATE = "only for the included orchestrator, in its simulator"
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A subcommand. module: holds the functions `add` (adds a parser's arguments) and `run` (options -> exit
-    code); imported only when the command is used, since judging a file needs no cluster."""
+    """A subcommand of `crosswind`.
+
+    module: holds the functions `add` (adds a parser's arguments) and `run` (options -> exit code). It is imported
+        only when the command is used, since judging a file needs no cluster
+    """
 
     name: str
     help: str

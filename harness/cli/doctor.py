@@ -70,7 +70,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Try each thing, and print a line for it. Raises PlanError."""
+    """Test each ability of this machine, and print a line for it. Raises PlanError."""
     names = {name.lower(): name for name in (CHECKS if options.ssh is None else ABILITIES)}
     required = [word.strip() for word in options.require.lower().split(",") if word]
     for word in required:
@@ -93,7 +93,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _visit(fleet: Fleet, required: list[str], problems: list[str]) -> None:
-    """Print what each machine allows. problems: gets what keeps any run from starting, or is required"""
+    """Print what each machine allows. Append to `problems` what prevents every run, or is required but missing."""
 
     def say(name: str, purpose: str, why: str, *, matters: bool = True) -> None:
         print(visible(f"{name:<11} {'no  ' if why else 'yes '} {purpose}{why and ': '}{why}"), flush=True)

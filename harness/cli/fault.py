@@ -35,16 +35,16 @@ OF_NODES = {
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A fault.
+    """The fault that the command line asks for.
 
-    sides:     the containers or processes; for faults of links those at one end, and those at the other
-    processes: they are processes
-    by_ms:     for latency, each way
-    for_s:     None: until the command ends
+    sides:     the containers or processes; for faults of links, one list for each end
+    processes: whether they are processes
+    by_ms:     for latency, the delay in each direction
+    for_s:     how long the fault lasts; None: until the command ends
     amount:    the share of packets or replies; for rate, bytes a second
-    seed:      decides which of them are hit
-    refuse:    a partition tells the sender
-    one_way:   only what the first side sends is harmed
+    seed:      decides which packets or replies are hit
+    refuse:    whether a partition reports an error to the sender
+    one_way:   whether only traffic from the first side is affected
     """
 
     kind: str
@@ -102,7 +102,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Have another process inject the fault. It heals when this one ends, however that comes."""
+    """Have another process inject the fault. That process heals it when this one ends, for whatever reason."""
     asked = json.dumps(asdict(_asked(options)))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     guardian = subprocess.Popen(
@@ -120,7 +120,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _asked(options: argparse.Namespace) -> Asked:
-    """Raises OptionError."""
+    """Read the fault from the command line's options, and check it. Raises OptionError."""
     words = vars(options)
     process, by_s = words.get("process"), words.get("by", BY_S[0])
     sides = [side.split(",") for side in words.get("between") or [process or options.node]]

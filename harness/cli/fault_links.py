@@ -58,7 +58,7 @@ class LinkFault:
         return self._counted(facts)
 
     async def heal(self) -> Evidence:
-        """Return the evidence of the fault and of its end."""
+        """Heal the fault, and return the evidence that it took effect and has ended."""
         cluster, links, how = self._cluster, self._links, "it has ended"
         match self._asked.kind:
             case "latency":

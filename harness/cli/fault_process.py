@@ -37,7 +37,7 @@ class Fault:
 
     @property
     def _containers(self) -> NamedContainers:
-        """Return the cluster, for what processes lack: links, and a way to start again."""
+        """Return the cluster as containers. Unlike processes, they have links and can be restarted."""
         assert isinstance(self._cluster, NamedContainers)
         return self._cluster
 
@@ -51,7 +51,7 @@ class Fault:
         return await take_down(cluster, self._step, chosen, ENDS[kind], end)
 
     async def heal(self) -> Evidence:
-        """Return the evidence of the fault and of its end."""
+        """Heal the fault, and return the evidence that it took effect and has ended."""
         if self._of_links:
             return await self._of_links.heal()
         if self._asked.kind == "pause":
@@ -109,7 +109,7 @@ def say(evidence: Evidence, known: Facts) -> None:
 
 
 def tell(line: str) -> None:
-    """Print a line. If nobody reads it any more, the fault must be healed nevertheless."""
+    """Print a line. Ignore a closed output, since the fault must still be healed."""
     with contextlib.suppress(OSError):
         print(line, flush=True)
 

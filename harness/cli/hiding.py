@@ -26,7 +26,7 @@ class _Hiding:
 
 @contextmanager
 def secrets_hidden() -> Iterator[None]:
-    """Hide secrets on stdout and stderr. Child processes write past this."""
+    """Hide secrets on stdout and stderr. The output of child processes bypasses this."""
     learn()
     out, err = (cast("TextIO", stream and _Hiding(stream)) for stream in (sys.stdout, sys.stderr))
     with redirect_stdout(out), redirect_stderr(err):

@@ -92,8 +92,10 @@ def add_sweep_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_sweep(options: argparse.Namespace) -> int:
-    """Return the exit code: 0 no violation, 1 violations, 2 the planted bug was not found, 3 no run could
-    have shown a violation. Raises PlanError, OptionError, ExecutorError."""
+    """Run a sweep and return its exit code. Raises PlanError, OptionError or ExecutorError.
+
+    0: no violation. 1: violations. 2: the planted bug was not found. 3: no run could have shown a violation.
+    """
     campaign = _campaign(options)
     if getattr(options, "compiled", False):
         print("crosswind: --compiled has no effect any more; use --jobs for more speed", file=sys.stderr)

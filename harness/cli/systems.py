@@ -162,8 +162,10 @@ def first_operation_s(plan: Plan) -> float:
 
 
 def operations_a_second(plan: Plan, *, links: bool) -> float:
-    """Return how many operations succeed a second if clients never pause. links: whether the nodes are connected
-    through the usual delay or proxies."""
+    """Return how many operations succeed per second if clients never pause.
+
+    links: whether the nodes are connected through the usual delay or proxies
+    """
     of, clock = subject(plan.system), HostClock()
     with temporary() as folder:
         cluster = of.cluster(plan, Path(folder), links=links)

@@ -27,7 +27,11 @@ OVERLOADED_AFTER, LEAST_RATE = 5, 5.0
 
 
 class AutoRate:
-    """rate: operations a second, right now. usual: the first rate, below which only an overload takes it"""
+    """Adjusts the rate of a load to the system's answers and to the use of the CPU.
+
+    rate:  the current rate, in operations a second
+    usual: the initial rate. The rate falls below it only if the system is overloaded
+    """
 
     def __init__(self, recorder: Recorder, usual: float = RATE) -> None:
         self.rate = self._usual = usual
@@ -35,7 +39,7 @@ class AutoRate:
         self._unanswered = 0  # intervals in a row
 
     def adjust(self, ok_s: float, unknown_s: float, cores: float) -> None:
-        """Set the rate after an interval with so many outcomes a second, and this use of the CPU."""
+        """Set the rate from the last interval's successes and unknown outcomes per second, and the cores it used."""
         if self._recorder.faults or ok_s > unknown_s:
             self._unanswered = 0
         elif unknown_s:

@@ -139,7 +139,7 @@ class _StandIn:
 
 
 def _listed(system: Description) -> tuple[type[Exception], ...]:
-    """Return the exceptions that tell an outcome."""
+    """Return the exception classes that mark an operation as failed or as uncertain."""
     options = Options.of(system)
     return Fail, *options.failed, *UNCERTAIN, *options.uncertain
 
@@ -151,7 +151,7 @@ def _namesake(name: str, listed: type[Exception]) -> type[Exception]:
 
 
 def serve(word: str, descriptor: str) -> None:
-    """Be a client process: serve one client on each socket that the harness sends."""
+    """Run as a client process: serve one client on each socket that the harness sends."""
     server, control = _Server(Description.of(load(word))), socket.socket(fileno=int(descriptor))
     with contextlib.suppress(OSError):
         control.sendall(b"%f" % time.process_time())

@@ -59,7 +59,7 @@ async def decide_deletes(
 
 
 async def _try(workload: Deleting, client: Client, until_s: float) -> None:
-    """Write three spares and delete them, one after the other. Raises _NoDelete, and the errors of the client."""
+    """Write three spare values, delete them in turn, and check by reads. Raises _NoDelete or the client's errors."""
     delete = getattr(client, workload.delete_method)
     write = partial(workload.write_spare, client)
     unread, first, second = [await _insist(client, write, until_s) for _ in range(3)]

@@ -15,7 +15,7 @@ EMPTY_PAUSE_S, FAILED_PAUSE_S = 0.02, 0.25
 
 
 class Asking(Protocol):
-    """A client for one operation after another. invocation: the index of its last one"""
+    """A client that carries out one operation at a time. invocation: the index of its last invocation"""
 
     invocation: int
 
@@ -40,9 +40,10 @@ async def run_drain(
     now_s: Callable[[], float],
     is_refusal: Callable[[Op], bool] = lambda answer: False,
 ) -> Drained:
-    """Run a drain to its end. After a failure it begins anew, since its client is new then.
+    """Run a drain to its end. After a failure it starts over, since its client has been replaced.
 
-    declines: errors that are ordinary answers. is_refusal: tells the answer of a follower, which need not serve
+    declines:   errors that are ordinary answers
+    is_refusal: recognises the refusal of a follower, which need not serve
     """
     drained, deadline_s, last = Drained(), now_s() + within_s, ""
     reads: Reads | None = None

@@ -39,16 +39,16 @@ RECONNECT_S = 0.02
 
 
 class Load:
-    """The processes of one workload. `run` returns when the time is up and every process has stopped.
+    """The client processes of one workload. `run` returns when the time is up and every process has stopped.
 
-    Where a workload has a role of its own, one process more writes to the system's usual nodes, so that there is
-    something to be seen of these, too.
+    If a workload talks to a role of its own, one extra process writes to the system's usual nodes, so that the
+    history covers those too.
 
     clients: makes the clients; older programs give only the cluster
-    first:   where several workloads share a run, the load of the first. Its `run` and `recover` carry out all
+    first:   if several workloads share a run, the first one's load. Its `run` and `recover` act for all of them
 
-    loads:   those of all workloads. facts: what they have found out for the run
-    prefix:  of the names of its operations in the history
+    loads:   the loads of all workloads. facts: what they have found out for the run
+    prefix:  the prefix of its operations' names in the history
     besides: further processes, which work until the event is set
     """
 
@@ -147,14 +147,15 @@ class Load:
                 group.create_task(work)
 
     async def command(self, deadline_s: float, *, ask_twice: bool = False) -> bool:
-        """Has the system acknowledge one drawn write; whether that came in time. Is anyone in
-        charge?"""
+        """Have the system acknowledge one drawn write, and return whether it did in time. This shows that it serves."""
         writes = [self._draw_write]
         return await self._insist("", writes, deadline_s, ask_twice=ask_twice) == 1
 
     async def rehearse(self, deadline_s: float) -> None:
-        """Has each kind of operation succeed once, in calm, so that mistakes in a client show at once. Raises
-        RehearsalError if one does not within the time."""
+        """Make each kind of operation succeed once before any fault, so that mistakes in a client show at once.
+
+        Raises RehearsalError if one does not succeed in time.
+        """
         workload = self.workload
         for f in workload.operations:
             draw = partial(_draw_one, workload, f, self._draws)
@@ -168,7 +169,7 @@ class Load:
                 )
 
     async def final_reads(self, deadline_s: float) -> tuple[int, int]:
-        """Reads everything that was ever written to once more; returns (wanted, answered)."""
+        """Read everything that was ever written once more. Return how many reads were (wanted, answered)."""
         reads = self.workload.final_reads()
         draws = [partial(_same, read) for read in reads]
         answered = await self._insist(self.workload.role, draws, deadline_s)
@@ -204,9 +205,11 @@ class Load:
         *,
         ask_twice: bool = False,
     ) -> int:
-        """Draws each until it is ok, one after another, by a client that follows the leader, or goes from
-        worker to worker; returns how many were, each within the time. It never asks for the same again: a write
-        in doubt may have happened, and one value written twice tells nobody which of the two was read."""
+        """Get one operation from each of `draws` to succeed, in order. Return how many did, each within `deadline_s`.
+
+        The client follows the leader, or goes from worker to worker. Each retry draws a new operation: an uncertain
+        write may have happened, and if a value is written twice, a read does not show which write it saw.
+        """
         deadline = now_s() + deadline_s
         done = 0
         async with Caller(self, Slot(0, self._site, role=role)) as caller:
@@ -235,7 +238,7 @@ class Load:
         return {"write": self._draw_write, **({"read": partial(_same, read)} if read else {})}
 
     async def _occupy(self, slot: Slot, stop: asyncio.Event) -> None:
-        """One process after another in this slot; each lives until an operation's fate is unknown."""
+        """Run one client process after another in this slot. Each ends when an operation's outcome is unknown."""
         pace = Random(f"{self.plan.seed}/pace/{slot.number}")
         is_load = slot.role == self.workload.role
         mean_s = self.plan.concurrency / self.plan.least_rate if is_load else COMMANDS_EVERY_S
@@ -316,7 +319,7 @@ class Load:
         return _draw_one(workload, workload.write, self._draws, client)
 
     async def _last(self, client: Client, slot: Slot, process: int) -> None:
-        """Has a client do what it must do before it is closed."""
+        """Carry out the operation that a client must do before it is closed, if there is one."""
         last = self._by_role[slot.role].last(client)
         if last is not None:
             await self._operate(client, slot, process, *last, ask_twice=False)
@@ -400,8 +403,10 @@ class Caller:
         return await self.ask_drawn(partial(_same, (f, value)), ask_twice=ask_twice)
 
     async def ask_drawn(self, draw: Callable[[Client], Operation], *, ask_twice: bool = False) -> Op:
-        """Do what the client must do first, and then the operation that is drawn for it. Return the completion of
-        that, or of an earlier step that did not succeed."""
+        """Carry out the client's preparatory operations, and then the drawn one.
+
+        Return the completion of the drawn operation, or of an earlier one that did not succeed.
+        """
         while self._client is None:
             await self.connect()
         client, origin = self._client, Origin(self._process, final=self._final)

@@ -22,7 +22,7 @@ from crosswind.workloads.keyed import Keyed
 
 
 class AroundLoad:
-    """The rehearsal, the roll calls and the final reads of one run. load: the first of the run's"""
+    """The rehearsal, the roll calls and the final reads of one run. load: the load of the run's first workload"""
 
     def __init__(self, cluster: Described, load: Load, watch: Watch) -> None:
         self._cluster, self._watch = cluster, watch
@@ -76,7 +76,7 @@ class AroundLoad:
         await _all(call.after() for load, call in self._calls.items() if load.recovered)
 
     async def end(self) -> RunFacts:
-        """Keep the quiet time, and make the final reads."""
+        """Wait for the plan's quiet time, and make the final reads."""
         if quiet_s := self._plan.quiet_s:
             async with self._watch.paused():
                 await asyncio.sleep(quiet_s)

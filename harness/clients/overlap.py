@@ -32,8 +32,10 @@ class _Reader:
         self._seen: set[str] = set()
 
     async def has_news(self) -> bool:
-        """Read until an answer repeats, and return whether there was a new one before. Answers that never repeat
-        tell nothing. Raises SharedDataError."""
+        """Read until an answer repeats, and return whether any answer was new. Raises SharedDataError.
+
+        If the answers never repeat, they prove nothing, and the result is False.
+        """
         known, read = len(self._seen), self.load.workload.probe()
         if not read:
             return False

@@ -23,7 +23,9 @@ SAMPLE_EVERY_S = 0.25
 
 
 class RateMeter:
-    """Accounts for the clients' time. An operation is calm if no fault was active since its slot last succeeded.
+    """Measures where the clients' time goes.
+
+    An operation counts as fault-free ("calm") if no fault was active since its slot's last success.
 
     clients_cpu_s: returns the mean CPU time of the client processes, if there are any
     """

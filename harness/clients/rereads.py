@@ -24,7 +24,7 @@ TRIES = 30
 
 
 class Rereads:
-    """The reads of one workload. They are the roll call's, so they do not count towards its coverage."""
+    """The repeated reads of one workload. They use the roll call's clients, so they do not count towards coverage."""
 
     def __init__(self, load: Load, workload: Keyed, roll_call: RollCall, cluster: Described) -> None:
         self._load, self._workload, self._roll_call, self._cluster = load, workload, roll_call, cluster
@@ -52,7 +52,7 @@ class Rereads:
         return [self._workload.keys.written[at] for at in dict.fromkeys(chosen)]
 
     async def _read(self, node: str | None, keys: Sequence[str], stop: asyncio.Event) -> None:
-        """Read at one node, or at any. Only a client that may turn to any node never gives up."""
+        """Read keys at one node, giving up after a few failures. With node=None, read at any node and never give up."""
         done = failed = 0
         async with self._roll_call.caller(node) as caller:
             while done < len(keys) and not stop.is_set() and (node is None or failed < TRIES):

@@ -33,7 +33,7 @@ UNREACHABLE: Manner = ("fail", "no", "connection")
 
 
 class RollCall:
-    """The calls of one run.
+    """The roll calls of one run: one before the faults, and one after them.
 
     served:     the nodes that clients talk to; the others must only be ready
     catch_up_s: how long a node may take to serve again, and late elements to arrive
@@ -126,7 +126,10 @@ class RollCall:
         return ended
 
     def _shares(self, reads: Sequence[tuple[str, Value]], nodes: int) -> list[Sequence[tuple[str, Value]]]:
-        """Divide the reads among the clients of one of so many nodes. A user's own reads keep their order."""
+        """Divide one node's reads among its clients. The reads of a user-defined workload keep their order.
+
+        nodes: how many nodes share the load's concurrency
+        """
         most = 1 if isinstance(self._workload, OwnWorkload) else max(1, self._load.concurrency // nodes)
         clients = min(most, 1 + len(reads) // READS_A_CLIENT)
         return [reads[first::clients] for first in range(clients)]
@@ -168,7 +171,10 @@ class RollCall:
         return self._load.probes() if node in self._served else {}
 
     def _healthy(self, probe: str, node: str) -> set[Manner]:
-        """Return how the node may answer. Silence is a follower's way only where a single node serves."""
+        """Return the kinds of answer that count as healthy for this node.
+
+        Silence counts as a follower's normal behaviour only if a single node serves.
+        """
         before = self._before.get(probe) or self._before["write"]
         one_serves = list(before.values()).count(SERVED) <= 1
         return {

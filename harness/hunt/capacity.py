@@ -41,7 +41,7 @@ class Capacity:
         self._running = 0
 
     def has_room(self, running: int) -> bool:
-        """Return whether a run may start beside so many. One run always may."""
+        """Return whether another run may start while `running` runs are active. A single run may always start."""
         readings, now = self._readings, self._read()
         last, ran_s = readings[-1]
         readings.append((now, ran_s + self._running * (now.at_s - last.at_s)))
@@ -72,7 +72,7 @@ class Capacity:
         return (now.busy_s - first.busy_s + USUAL_S * USUAL_CORES) / (ran_s - ran_before_s + USUAL_S)
 
     def note_start(self) -> None:
-        """Note that a run has started. The most clusters at a time at most double within SETTLE_S."""
+        """Note that a run has started. The peak number of clusters may at most double within SETTLE_S."""
         self._running += 1
         if self._running > self._peak:
             self._peak, self._grown_s = self._running, self._readings[-1][0].at_s

@@ -191,7 +191,7 @@ class Hunt:
 
     @contextlib.contextmanager
     def _saving(self) -> Iterator[None]:
-        """Let a RecordError end the hunt only if there is no finding to tell."""
+        """Re-raise a RecordError of the block only if there are no findings. Otherwise note it in `unsaved`."""
         try:
             yield
         except RecordError as error:
@@ -210,7 +210,7 @@ class Hunt:
 
     @property
     def _overhead_s(self) -> float:
-        """Return how much longer than planned a run takes at most, in four cases of five. One that is cut is lost."""
+        """Return the 80th percentile of how much longer than planned runs take. A run that is cut short is wasted."""
         overheads_s = self._overheads_s
         return overheads_s[len(overheads_s) * 4 // 5]
 
@@ -220,7 +220,7 @@ class Hunt:
         return sorted(max(0.0, it.took_s - _planned_s(it.attempt.mix)) for it in passed) or [0.0]
 
     def _timeout_s(self, attempt: Attempt) -> float:
-        """Return the time after which a run hangs, since its own deadlines would have ended it."""
+        """Return the time after which a run counts as hanging, since its own deadlines would have ended it by then."""
         system = self._space.system
         waits_s = (
             60 * system.pace * attempt.mix.stretch
@@ -230,7 +230,10 @@ class Hunt:
         return 3 * _planned_s(attempt.mix) + waits_s
 
     def _start_s(self, attempt: Attempt) -> float | None:
-        """Return how long fewer nodes than ever before may take to start. They may wait for peers for ever."""
+        """Return a limit for the start of a run with fewer nodes than have served so far, or None for other runs.
+
+        Such nodes may wait for their peers for ever.
+        """
         served = [it for it in self.outcomes if it.reached == "load"]
         if not served or attempt.mix.nodes >= min(it.attempt.mix.nodes for it in served):
             return None
@@ -341,7 +344,7 @@ def _is_urgent(case: Case) -> bool:
 
 
 def _priority(case: Case) -> tuple[bool, int, int]:
-    """Return a sort key. A name with few faults is soonest down to its cause, and then covers the other names."""
+    """Return the sort key of a finding. Those with few faults go first: they shrink soonest, and then cover others."""
     return not _is_urgent(case), len(case.failure.name.faults), len(case.follow_ups)
 
 

@@ -149,7 +149,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
 
 
 def _has_broken(run: Run, outcome: Outcome, error: BaseException | None) -> bool:
-    """Return whether the workload broke. It did not if it is plainly not supported."""
+    """Return whether an error broke the run's workload. A workload that is clearly unsupported does not count."""
     if error is None or outcome.reached == "start" or isinstance(error, SharedDataError):
         return False
     if isinstance(error, ClusterFailed):  # a node that exits with 0 may have given up by itself

@@ -48,7 +48,7 @@ def may_be_stall(history: History, failure: Failure) -> bool:
 
 
 def set_aside(outcome: Outcome, cause: str) -> None:
-    """Make a run unknown. cause: what may have made it fail"""
+    """Turn a run's outcome into "unknown". cause: the machine's trouble that may have made it fail"""
     said = outcome.failure.headline if outcome.failure else outcome.why
     outcome.doubted, outcome.suspect, outcome.failure = True, outcome.failure, None
     outcome.ending, outcome.broke, outcome.why = "unknown", False, f"{cause}: {said}"

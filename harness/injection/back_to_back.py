@@ -127,7 +127,7 @@ class BackToBack(Injector):
 
     @property
     def facts(self) -> RunFacts:
-        """Return also which kinds were proven, and how many operations succeeded before each fault."""
+        """Return the injector's facts, plus the proven kinds and how many operations succeeded before each fault."""
         reached = self._reached
         said = {
             "proven": {word: self._proven[word] for word in self._words if self._proven[word]},
@@ -192,7 +192,7 @@ class BackToBack(Injector):
         return "time"
 
     def _draw(self, turns: Turns, word: str, *, long: bool) -> list[Turn]:
-        """Return the next fault of a kind, or the two halves of a pair. A pair takes its ways in turn."""
+        """Return the next fault of a kind, or the two faults of a pair. A pair cycles through its variants."""
         if (pair := Pair.parse(word)) is None:
             halves = [turns.next(word, long=long or self._is_own(word))]
         else:
@@ -276,7 +276,7 @@ class BackToBack(Injector):
     async def _follow(
         self, first: Step, hit: Sequence[str], turn: Turn, follows: Follows, approach_s: float
     ) -> None:
-        """Carry out a second half. hit: the nodes of the first, and before them the one that it was aimed at"""
+        """Carry out the second fault of a pair. hit: the node that the first was aimed at, then the nodes it hit"""
         step = turn.inject
         among: Sequence[str] = aimed_at(self._cluster, step.aim)
         if follows.on == OTHERS:

@@ -32,13 +32,13 @@ _OF_PROCESSES = frozenset({"kill", "pause", "clock", "members", "throttle"})
 
 
 class Injector:
-    """One run's faults. `now` names those at work, for the live line.
+    """Injects and heals the faults of one run. `now` names the active ones, for the progress line.
 
-    done_within_s: instead of DONE_WITHIN_S; infinite in the simulator, where no host is late
+    done_within_s: replaces DONE_WITHIN_S; infinite in the simulator, where no host is late
     known: the run's nemeses by name. after_step: an operator's work after each step of the schedule
     tried: what adaptive nemeses have tried in earlier runs
-    late_s: how long slow steps have kept the schedule waiting. All that follows, and the end, comes as much later,
-        so that clients find a working system between two faults on a busy host, too
+    late_s: how long slow steps have delayed the schedule. All later steps and the end are delayed as much,
+        so that clients find a working system between two faults, even on a busy host
     """
 
     def __init__(
@@ -110,8 +110,7 @@ class Injector:
         return self._known.get(name) or NEMESES[name]
 
     async def run(self) -> None:
-        """Plays the schedule. Each nemesis has a timeline of its own, so that a slow step of one does not
-        delay another's."""
+        """Play the schedule. Each nemesis has its own timeline, so that its slow steps do not delay the others."""
         names = dict.fromkeys(step.word for step in self._schedule)
         began = now_s()
         for nemesis in self._adaptive.values():
@@ -123,16 +122,19 @@ class Injector:
                 group.create_task(play(steps, began))
 
     async def heal(self) -> None:
-        """Heals what is still broken, whatever happened before; errors are kept, and the rest is healed."""
+        """Heal every fault that is still active. If one heal fails, keep its error and heal the rest."""
         self._is_over = True
         for number in list(self._open):
             step = self._open[number]
             await self.act(replace(step, action="heal"))
 
     async def _play(self, steps: Sequence[Step], began: float) -> None:
-        """A fault lasts as long as the schedule says, even where the one before took longer than planned to
-        end and this one begins late; one that could only begin after the time is up is left out. A state that
-        a fault waits for and that never comes is a fault without effect."""
+        """Play the steps of one nemesis.
+
+        A fault lasts as long as the schedule says, even if it begins late because the previous one ended late.
+        A fault that could begin only after the time limit is left out.
+        If a fault waits for a state that never comes, it counts as a fault without effect.
+        """
         injected: dict[int, tuple[Step, float]] = {}
         may_drop = (
             self._has_series or not self._adaptive
@@ -225,7 +227,7 @@ class Injector:
             self._count_delay(due)
 
     def _due(self) -> float:
-        """Return when work that begins now would have to be done, had no step been late so far."""
+        """Return the deadline for a step that begins now, minus the schedule's delay so far."""
         return now_s() - self.late_s + self._done_within_s
 
     def _count_delay(self, due: float) -> None:
@@ -237,7 +239,7 @@ class Injector:
             await asyncio.sleep(left_s)
 
     async def _wait_for_state(self, step: Step, began: float) -> bool:
-        """Return whether it came before the time was up."""
+        """Wait for the state that a step needs. Return whether the cluster reached it before the time limit."""
         left_s = began + self._time_limit_s + self.late_s - now_s()
         return not step.when or await reached(self._cluster, step.when, left_s)
 

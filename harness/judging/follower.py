@@ -31,7 +31,7 @@ _FINISH_S, _LEAST_BYTES_A_SECOND = 120, 500_000
 
 
 class Follower:
-    """The harness' side. The process starts only when it is of use: for fail_fast, or once the history is long."""
+    """The harness' handle on the follower process. The process starts only for fail_fast, or for a long history."""
 
     def __init__(self, path: Path, *, fail_fast: bool) -> None:
         self._path, self._fail_fast = path, fail_fast

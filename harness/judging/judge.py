@@ -46,11 +46,14 @@ _UNTIL_THE_END = {"set-full": ("lost-element", "revived-element"), "total-queue"
 
 
 def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
-    """One verdict a checker, in the registry's order. A run that crashed is never green, whatever its history
-    shows; a history that cannot be read is unknown; a checker that raises is unknown, with its reason.
+    """Judge a run, and return one verdict for each checker, in the registry's order.
+
+    A run that crashed never passes, whatever its history shows. If the history cannot be read or a checker raises,
+    the verdict is unknown and gives the reason.
 
     options: those of checkers.judging.judge for the workload's model, in place of the run's own
-    Raises RecordError for a run whose workload or nemeses are not known here, or that the options do not fit."""
+    Raises RecordError for a run whose workload or nemeses are not known here, or that the options do not fit.
+    """
     crash = crash or _crash_of(run.meta)
     parts = parts_of(run)
     requested = [*(() if parts else _workload(run).checkers), *_checkers_of_nemeses(run)]
@@ -85,7 +88,7 @@ def _lost_machines(facts: Mapping[str, Any]) -> str:
 
 
 def _in_doubt(verdict: Verdict) -> Verdict:
-    """Take back a verdict on a run that lost a machine. That was a fault which no checker knows of."""
+    """Turn a verdict other than yes into unknown, since the run lost a machine. No checker knows of that fault."""
     if verdict.valid is Validity.YES:
         return verdict
     summary = f"not counted, since a machine was lost: {verdict.summary}"
@@ -177,7 +180,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
 
 
 def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:
-    """Turn the anomalies of some kinds into a reason for not knowing."""
+    """Remove the anomalies of these kinds from a verdict, and give them as a reason why the result is unknown."""
     first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds), None)
     others = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
     # A verdict lists only its first anomalies, but counts all.

@@ -1,4 +1,4 @@
-"""Chooses between hosts and proxies, and takes a test to its hosts."""
+"""Chooses the network backend, hosts or proxies, and moves a test to the hosts if it needs them."""
 
 from __future__ import annotations
 
@@ -59,12 +59,12 @@ def refusal(system: Any) -> str:
 
 
 def of_session() -> str | None:
-    """Return what --network or CROSSWIND_NETWORK says to the clusters that a test starts."""
+    """Return the value of --network or CROSSWIND_NETWORK, which applies to the clusters that a test starts."""
     return SESSION.get("network") or os.environ.get("CROSSWIND_NETWORK") or None
 
 
 def machines_of_session() -> str | None:
-    """Return what --ssh or CROSSWIND_MACHINES says to the clusters that a test starts."""
+    """Return the value of --ssh or CROSSWIND_MACHINES, which applies to the clusters that a test starts."""
     return SESSION.get("ssh") or os.environ.get(variable("ssh")) or None
 
 

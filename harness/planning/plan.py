@@ -254,7 +254,7 @@ class Plan:
 
     @property
     def shape(self) -> Shape:
-        """What its workloads vary, if the system is a user's."""
+        """Return the first key and the value size for the workloads of a user-defined system."""
         first_key = shapes.drawn_first_key(self.seed) if self.first_key is None else self.first_key
         return Shape(first_key, self.value_bytes)
 
@@ -310,7 +310,7 @@ class Plan:
 
     @property
     def id(self) -> str:
-        """Such as append-partition-local-s7; options other than the usual ones follow."""
+        """Return the run's id, such as append-partition-local-s7. Options with unusual values are appended."""
         parts = [
             _joined([*map(name_of, self.workloads)]),
             _joined(self.turn_words),
@@ -325,7 +325,7 @@ class Plan:
 
     @property
     def least_rate(self) -> float:
-        """Return the rate; of an automatic one, that at which it begins."""
+        """Return the rate, or the initial rate if it is automatic."""
         if not isinstance(self.rate, str) and "rate" not in self.not_given:
             return self.rate
         # The default grows with the clients of many workloads.
@@ -333,13 +333,15 @@ class Plan:
 
     @property
     def has_time_limit(self) -> bool:
-        """Return whether a time was asked for."""
+        """Return whether the user gave a time limit."""
         return "time_limit_s" not in self.not_given
 
     @property
     def length_s(self) -> float:
-        """How long load and faults last: as long as asked for, or as the nemeses need; by default long
-        enough for three faults in a user's system."""
+        """Return how long the load and the faults last: as long as requested, or as the nemeses need.
+
+        For a user-defined system, the default is long enough for three faults.
+        """
         if self.back_to_back:
             return self.time_limit_s
         needed = [nemesis.min_time_s for nemesis in self.faults().values()]
@@ -423,7 +425,7 @@ class Plan:
 
     @classmethod
     def from_json(cls, plan: dict[str, Any]) -> Plan:
-        """Raises PlanError, or TypeError for a plan of another version."""
+        """Read a stored plan. Raises PlanError, or TypeError for a plan of another version."""
         # Older plans do not say these. In them, a usual value stood for "not given".
         plan = {"network": "proxies", "not_given": [*_USUAL], **plan}
         if plan.get("system", ORCHESTRATOR) != ORCHESTRATOR and shapes.applies(

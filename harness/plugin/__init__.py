@@ -79,7 +79,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Tell runs that a test starts their seed, and the test that repeats them."""
+    """Give the runs that a test starts their seed, and the id of the test that repeats them."""
     seeds = item.config.getoption("crosswind_seed", None) or [os.environ.get(SEED_VARIABLE, "")]
     file = os.path.relpath(item.path, item.config.invocation_params.dir)
     SESSION.update(seed=seeds[-1], test=f"{file}::{item.nodeid.partition('::')[2]}")

@@ -23,8 +23,11 @@ DOT = " · "
 
 
 def describe(progress: Progress) -> str:
-    """Return the run's name, elapsed time, leaders, active faults, operations a second, and counts by outcome as
-    the report has them."""
+    """Return a run's progress line.
+
+    It has the run's name, the elapsed time, the leaders, the active faults, the operations per second,
+    and the counts by outcome as the report has them.
+    """
     elapsed_s = (progress.now_ns() - progress.began_ns) / 1e9
     parts = [progress.plan.id, f"{elapsed_s:.0f}s", progress.phase]
     if leaders := _leaders(progress):
@@ -107,8 +110,7 @@ def abreast(lines: list[str], width: int) -> str:
 
 
 def _fitting(line: str, width: int) -> str:
-    """Shorten a line. The leader and the faults stay longest: first the counts go, then the run's name, then the
-    rate."""
+    """Shorten a line to the width: drop the counts, then the run's name, then the rate. Leader and faults go last."""
     parts = line.split(DOT)
     for place in (-1, 0, -1):
         if len(DOT.join(parts)) > width and len(parts) > 1:

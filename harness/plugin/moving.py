@@ -23,7 +23,10 @@ REPORTS = "reports.jsonl"
 
 
 class Moved(pytest.fail.Exception):  # type: ignore[misc,name-defined]
-    """Ends a test outside. `except Exception` lets it pass, and a fixture raises it for each of its tests."""
+    """Raised to end a test outside the hosts, so that it can run again among them.
+
+    `except Exception` does not catch it. If a fixture raises it, it applies to each test of that fixture.
+    """
 
 
 class Outside:

@@ -70,7 +70,7 @@ class Option:
 
     @property
     def long_flag(self) -> str:
-        """The spelling that no project uses."""
+        """Return the flag as --crosswind-NAME, a spelling that does not clash with a project's flags."""
         return f"--crosswind-{self.name}"
 
     @property

@@ -37,7 +37,7 @@ _INTERNAL = "crosswind-internal-error"
 
 
 class RunSession:
-    """Registered with pytest for a session that was asked for runs.
+    """The pytest plugin that is registered when a session asks for runs.
 
     With pytest-xdist, the controller has one and so has each worker. The controller draws the seed and owns
     the terminal. The workers execute the runs.

@@ -1,4 +1,4 @@
-"""Leaves a project the names that it uses itself: its flags, such as --seed, and the marker `nemesis`.
+"""Avoids clashes with a project's own names: its flags, such as --seed, and the marker `nemesis`.
 
 pytest may load a conftest.py long after it has parsed the command line, and refuses a flag that is taken by then.
 So pytest knows only --crosswind-NAME, and --NAME is rewritten to that on the command line.

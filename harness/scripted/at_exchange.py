@@ -95,7 +95,7 @@ class Aim:
 
 
 def traps_of(session: Session) -> Traps:
-    """Raises PlanError if the cluster has no proxies that name exchanges."""
+    """Return the cluster's traps for single exchanges. Raises PlanError if it has no proxies that name exchanges."""
     traps: Traps | None = getattr(session.cluster, "traps", None)
     if traps is None:
         raise PlanError(

@@ -77,7 +77,7 @@ class Block(ABC):
 
 
 class OfSteps(Block):
-    """A fault of a run. evidence: after the block, the proof of each step"""
+    """A block that injects a nemesis' steps, as a run does. evidence: after the block, the proof of each step"""
 
     def __init__(self, session: Session, name: str, steps: Sequence[Step]) -> None:
         super().__init__(session, name)

@@ -19,7 +19,10 @@ _TOLD = (ClusterError, PlanError, Crashed, NoEffect)
 
 
 class Loop:
-    """Runs work for other threads until it is closed. last: what it does then, once all other work is cancelled"""
+    """An event loop that runs coroutines for other threads until it is closed.
+
+    last: what it runs on closing, after all other work is cancelled
+    """
 
     def __init__(self, last: Callable[[], Awaitable[None]]) -> None:
         self._loop = asyncio.new_event_loop()

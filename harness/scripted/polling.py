@@ -64,7 +64,7 @@ class Request:
         return not self.is_fruitless
 
     def is_news_to(self, actor: str) -> bool:
-        """Tell whether an actor's poll may have another answer after it.
+        """Tell whether this request may have changed the answer to an actor's poll.
 
         A write that answers 0 or nil may have changed data, as HSET does. Only its repeats are taken to have failed,
         since two actors that try for one lock would otherwise wake each other forever.
@@ -88,7 +88,10 @@ def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -
 
 
 def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool) -> bool:
-    """Tell whether a function asks the same once more. is_alone: no other actor is under way, so it hardly waits"""
+    """Tell whether a function is polling, that is, repeats a request while nothing has changed.
+
+    is_alone: no other actor is under way, so the function is unlikely to be waiting for one
+    """
     same = between = 0
     for earlier in reversed(taken):
         if earlier.is_news_to(request.actor) or between > _BETWEEN:
@@ -107,7 +110,7 @@ def has_slept(request: Request, taken: Sequence[Request]) -> bool:
 
 
 def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool) -> bool:
-    """Tell whether a worker looks for a job, and can find none. have_ended: of the functions"""
+    """Tell whether a worker is polling for a job and cannot find one. have_ended: whether the functions have ended"""
     if not have_ended and not any(it.is_news_to(request.actor) or it.actor == request.actor for it in taken):
         return True
     same = []

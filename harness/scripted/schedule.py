@@ -387,7 +387,7 @@ class Schedule:
         return BUSY_S if time.monotonic() - self._slept_s < PATIENCE_S else PATIENCE_S
 
     def _silent(self) -> list[str]:
-        """Return the actors that are expected to do something."""
+        """Return the actors that are still expected to send a request or to end."""
         busy = [
             name
             for node, name in self._nodes.items()

@@ -143,7 +143,7 @@ class Session:
             raise Crashed(self.secrets.hide("\n".join(said)))
 
     async def finish(self) -> None:
-        """Raise what the test must not end without hearing."""
+        """Run the last checks. Raise if a node crashed, the logs show a problem, or a block or check was never used."""
         await self.hear_exits()
         await self.check()
         await self._check_logs(ended=True)

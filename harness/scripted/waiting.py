@@ -114,7 +114,7 @@ class Waiting:
         return session.loop.do(session.holds_a_reply())
 
     def _met_restart(self, error: Exception) -> bool:
-        """Tell whether the check could not look, since `restart` had killed a server."""
+        """Tell whether the check raised only because the fault `restart` had killed a server."""
         if self._session is None or isinstance(error, AssertionError):
             return False
         # The check may have heard of the kill before the session.
@@ -122,7 +122,7 @@ class Waiting:
         return self._session.restarted_s > self._asked_s
 
     def _passed_s(self) -> float:
-        """Return the time that counted when the check was last called."""
+        """Return how long the wait had lasted at the last call of the check, without the time that is excused."""
         __tracebackhide__ = True
         if (session := self._session) and (session.loop.do(session.starting()) or self._is_delayed(session)):
             self._excused_s = min(session.start_s, self._excused_s + time.monotonic() - self._looked_s)

@@ -33,8 +33,10 @@ class _Here(Executor):
 
 
 def pool(jobs: int) -> ProcessPoolExecutor:
-    """Return a pool of so many processes, which do not finalize what this one has left behind: gRPC's objects would
-    wait for a thread that only this process has."""
+    """Return a pool of `jobs` processes that do not finalize the objects which they inherit from this one.
+
+    gRPC's finalizers would wait for a thread that only this process has.
+    """
     return ProcessPoolExecutor(jobs, initializer=gc.freeze)
 
 

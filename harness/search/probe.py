@@ -33,8 +33,11 @@ class OutOfTimeError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What was wrong. by: the checker, "recovery", or "progress" for a run that would not end; kind: the
-    violation's, such as "lost-commit"."""
+    """A violation that a simulated run has shown.
+
+    by:   the checker, "recovery", or "progress" for a run that would not end
+    kind: the kind of violation, such as "lost-commit"
+    """
 
     by: str
     kind: str

@@ -24,7 +24,10 @@ LIMIT_S = 900.0
 
 @dataclass
 class OnProcesses:
-    """Calls are a shrink.Repeat. runs: where run directories land; shown: the last one with the violation"""
+    """A `shrink.Repeat` that repeats a run on real processes.
+
+    runs: the folder for the run directories. shown: the last run directory that showed the violation
+    """
 
     runs: Path
     shown: Path | None = None

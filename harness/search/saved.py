@@ -24,9 +24,9 @@ VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """Everything that decides a simulated run; of others, what can be repeated.
+    """Everything that determines a simulated run. For a real run, the part that can be repeated.
 
-    tuning: None for a run on real processes. kinds: of its violations. trace_hash: "" if not known
+    tuning: None for a run on real processes. kinds: the kinds of its violations. trace_hash: "" if not known
     """
 
     plan: Plan
@@ -49,8 +49,10 @@ class Saved:
 
 
 def of_run(path: Path, *, simulated: bool = True) -> Saved:
-    """Read a run directory. Raises RecordError unless it holds a run of this version, and of the simulator
-    unless others will do."""
+    """Read a run directory. Raises RecordError unless it holds a run of this version.
+
+    simulated: also raise it unless the run is a simulated one
+    """
     run = load_run(path)
     expect_loadable(run)
     facts = run.history.facts

@@ -32,7 +32,10 @@ Fault = tuple[Step, Step]
 
 @dataclass
 class Shrunk:
-    """The result. saved: the smallest run. tries, took_s: runs and seconds it took. before, after: faults"""
+    """The result of shrinking.
+
+    saved: the smallest run. tries, took_s: the runs and seconds that shrinking took. before, after: the fault counts
+    """
 
     saved: Saved
     tries: int
@@ -41,7 +44,7 @@ class Shrunk:
     after: int
 
     def told(self, unit: str) -> str:
-        """Say what is left. unit: that of took_s"""
+        """Describe the run that is left after shrinking. unit: the unit of `took_s`"""
         kind, took = self.saved.kinds[0], f"{self.tries} runs, {self.took_s:.1f} {unit}"
         steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.label}" for s in self.saved.schedule]
         return "\n".join([f"{kind} needs {self.after} of {self.before} faults ({took})", *steps])
