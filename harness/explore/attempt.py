@@ -1,8 +1,9 @@
-"""One attempt at a trial, with all that the search learns from it, and whether the machine can have spoilt it.
+"""One attempt at a trial: what the search learns from it, and whether the machine may have caused its failure.
 
-A failure that does not come back gets the outcome of its repetition if it missed a deadline during a stall. If it
-missed one beside other clusters, or gave a wrong answer during a stall, it is also a gap. Any other is FLAKY. A
-confirmation that misses a deadline during a stall is repeated, and after three such tries the trial is FLAKY.
+If a failure does not come back and it missed a deadline during a stall, the trial gets the outcome of the repetition.
+If it missed a deadline beside other clusters, or gave a wrong answer during a stall, it is also reported as a gap.
+Any other failure that does not come back is FLAKY.
+A confirmation that misses a deadline during a stall is repeated. After three such tries the trial is FLAKY.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Attempt:
 
     @property
     def doubt(self) -> str:
-        """Return the trouble of the machine that can explain its failure, if there was any."""
+        """Return the machine's trouble that can explain the failure, such as a stall; "" if there was none."""
         if self.stall_s:
             return f"while the machine stalled for {self.stall_s:.1f} s"
         return "beside other clusters" if self.is_crowded and self.is_late else ""
@@ -67,7 +68,7 @@ def attempt(runner: Runner, point: Point, expected: Collection[Call]) -> Attempt
 
 @contextlib.contextmanager
 def _stalls() -> Iterator[list[float]]:
-    """Yield a list that has the length of each stall, once the block has ended."""
+    """Yield a list that, after the block, holds the length of each stall during the block."""
     stalls, ended = list[float](), threading.Event()
 
     def beat() -> None:

@@ -21,7 +21,7 @@ from crosswind.reports.exploration.result import Exploration
 def search_within(
     limits: Limits, search: Callable[[], None], result: Exploration, progress: Progress, runner: Runner
 ) -> None:
-    """Run a search. If a limit or Ctrl-C ends it, enter what it has left. Only Ctrl-C is raised again."""
+    """Run a search. If a limit or Ctrl-C ends it early, record what was not tried. Only Ctrl-C is raised again."""
     try:
         with limits.interrupting():
             search()

@@ -44,7 +44,10 @@ def count_jobs(jobs: object) -> int:
 
 
 class Jobs:
-    """The processes of one exploration. One job needs none. problems: why some have ended early"""
+    """The worker processes of one exploration. With a single job there are none.
+
+    problems: the reasons why processes have ended early
+    """
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
@@ -90,7 +93,7 @@ class Jobs:
             pipe.send((self._runner.knowledge, point, expected))
 
     def collect(self) -> list[tuple[Point, Attempt | None]]:
-        """Wait a moment, and return the attempts that have ended. None: its process could not make it, and has ended"""
+        """Wait briefly, and return the finished attempts. An attempt is None if its process failed and has ended."""
         ready, ended = wait([*self._busy], _POLL_S), list[tuple[Point, Attempt | None]]()
         for pipe in [it for it in self._busy if it in ready]:
             try:

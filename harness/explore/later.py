@@ -45,7 +45,7 @@ class LaterExchanges:
         self._unexplained: dict[Call, Point] = {}
 
     def note(self, point: Point, made: Attempt) -> None:
-        """Take the exchanges of a trial."""
+        """Record the exchanges of a trial."""
         struck = next((index for index, it in enumerate(made.faulted) if it.fault), 0)
         new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - {*self._most}
         self._unexplained = dict.fromkeys(new, point) | self._unexplained
@@ -77,7 +77,10 @@ class LaterExchanges:
         return points
 
     def _is_new(self, message: Message) -> bool:
-        """Tell whether a name is not in the plan. A usual call may have one, as the COMMIT of other statements has."""
+        """Tell whether a message's name is not in the plan.
+
+        Even a usual call can have a new name, such as the COMMIT of other statements.
+        """
         return (message.routine or message.side == "request") and name_of(message) not in self._names
 
     def _unusual(self, run: Sequence[Message]) -> set[Call]:

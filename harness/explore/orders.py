@@ -41,7 +41,7 @@ _Access = tuple[str, int | None, bool]
 
 @dataclass(frozen=True, slots=True, order=True)
 class Order:
-    """An order to try. The least goes first.
+    """An order to try. Orders that sort lower are tried first.
 
     switches: how often it stops an actor that could go on. rank: lower if those moments are at conflicting steps
     seen: the turn and label of each step of the trial that it branches from, after `at` steps, to the turn `actor`
@@ -85,7 +85,7 @@ class Orders:
             self._add(Order())
 
     def recovery(self, fault: Point, choices: Sequence[Choice], hit_at: int) -> Orders:
-        """Return the orders of up to one switch that leave a trial after its fault has hit."""
+        """Return the orders with at most one switch that branch off a trial after its fault has hit."""
         orders = Orders(min(self._most, 1), self._account, fault)
         orders._endless = self._endless
         orders._branch(Order(at=hit_at), choices)
@@ -113,7 +113,7 @@ class Orders:
         self._account.leave_out(self._unit, self._case(order), reason)
 
     def tried(self, order: Order, choices: Sequence[Choice]) -> None:
-        """Note that an order was followed, and add those that leave it after its beginning."""
+        """Note that an order was followed, and add the orders that branch off it after its prescribed steps."""
         if not self.fault:  # the outcome of a fault's trial decides its entry
             self._account.tried(ORDERS, order)
         if not choices:
@@ -134,7 +134,7 @@ class Orders:
             heapq.heappush(self._queue, order)
 
     def _note_endless(self, choice: Choice) -> None:
-        """Enter a poll that was cut off. From outside, one without a limit looks like one whose limit is far."""
+        """Record a poll that was cut off as a gap. From outside, an endless poll looks like one with a high limit."""
         if choice.poll:
             self._endless.add(choice.poll[1:])
         said = (
@@ -180,7 +180,7 @@ class Orders:
     def _marked(
         self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]]
     ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
-        """Yield the other ways to take a step: the mark, the switches it costs, the steps before, and the last turn."""
+        """Yield the other ways to take a step, each as (mark, switches that it costs, earlier steps, last turn)."""
         choice = choices[at]
         counts = range(len(choice.polls) - 1)
         is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied
@@ -206,14 +206,14 @@ class Orders:
 
 
 def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
-    """Tell whether an actor that polls gives way here, and was not kept polling by the order before."""
+    """Tell whether a polling actor yields to another here, unless the order has just forced it to keep polling."""
     before, choice = choices[at - 1], choices[at]
     was_kept = before.poll is not None and before.poll[0] == before.actor and before.actor not in before.ready
     return choice.actor != before.actor and not was_kept
 
 
 def _may_overlap(first: Choice, second: Choice) -> bool:
-    """Tell whether two steps are writes of different actors that may do together what they do in neither order."""
+    """Tell whether two steps are writes of different actors whose overlap may differ from both serial orders."""
     if not (
         first.request and second.request and second.is_request and second.actor in first.ready + first.alike
     ):

@@ -333,9 +333,10 @@ def _series(
 
 
 def _worth_trying(run: Sequence[Message], most_tried: int) -> Iterator[int]:
-    """Yield the numbers to try of exchanges that every run has as often. They may come from different lines of code.
+    """Yield the numbers of the exchanges to try, for a name that occurs equally often in every run.
 
-    So all of a few are tried. Of many, a row of repeats is left out but for its last, which may follow the loop.
+    If there are few, all are tried, since they may come from different lines of code. If there are many, a series of
+    repeats is skipped except for its last exchange, which may come from the code after the loop.
     """
     for nth, (message, following) in enumerate(itertools.zip_longest(run, run[1:]), 1):
         if len(run) <= most_tried or not (message.is_repeat and following and following.is_repeat):

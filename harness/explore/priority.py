@@ -49,7 +49,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
 
 
 def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kind]:
-    """Return for each name the kind of its exchange that does most."""
+    """Return {exchange name: its kind}. If a name has several kinds, a write beats a read, which beats an idle call."""
     # Only the reply tells whether an exchange has changed nothing.
     harmless = {it.exchange for it in seen if it.harmless}
     polls = {name_of(it) for it in seen if it.is_repeat}

@@ -35,7 +35,7 @@ class Progress:
         print(f"exploring {result.scenario} on {result.system}, seed {result.seed}", flush=True)
 
     def doing(self, what: str) -> None:
-        """Show what takes time now. Raises Stopped if the search has reached a limit, so that it does not begin."""
+        """Show the work that is about to begin. Raises Stopped instead if the search has reached a limit."""
         self._limits.check(self._result)
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
         self._show(f" {counts if self.total else ''}{visible(what)}")

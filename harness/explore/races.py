@@ -131,7 +131,7 @@ class RaceExplorer:
         self._timers = Timers()
 
     def explore(self, faults: Selection) -> None:
-        """Fill in the result."""
+        """Try the orders and the faults within them, and record the trials in the result."""
         result, self._faults = self._result, faults
         try:
             self._survey()
@@ -273,9 +273,9 @@ class RaceExplorer:
         brief: bool = True,
         samples: int = SAMPLES,
     ) -> tuple[Trial, Trace]:
-        """Run an order until it fails, or is followed and no timer adds to it. Return the last run.
+        """Repeat an order until it fails, or a run follows it without extra steps from timers. Return the last run.
 
-        samples: how often to run it if it releases steps at once
+        samples: how often to run the order if it releases steps at the same time
         """
         for _ in range(samples if AT_ONCE in order else ATTEMPTS):
             trial, trace = self._run(order, point, brief=brief)
@@ -287,7 +287,7 @@ class RaceExplorer:
         return trial, trace
 
     def _run(self, order: str, point: Point | None = None, *, brief: bool = True) -> tuple[Trial, Trace]:
-        """Run the scenario in an order that begins so. brief: keep no messages of a pass"""
+        """Run the scenario in an order that begins with these turns. brief: keep no messages if it passes"""
         self._progress.doing(Trial(point, order=order).name)
         scenario = self._scenario
         scenario.order = self._warm_up
@@ -350,7 +350,7 @@ def _was_held_too_long(trace: Trace) -> bool:
 
 
 def _shared(one: Trial, other: Trial) -> int:
-    """Return how many steps two trials begin with alike."""
+    """Return the length of the common prefix of two trials' steps."""
     pairs = zip(one.steps, other.steps, strict=False)
     return next(
         (at for at, (a, b) in enumerate(pairs) if (a.actor, a.label) != (b.actor, b.label)), len(one.steps)

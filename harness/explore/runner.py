@@ -98,11 +98,11 @@ class Runner:
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
 
     def _secrets(self) -> Secrets:
-        """Return those of the system. A Compose file's have been learned only when its cluster started."""
+        """Return the system's secrets. Those of a Compose file are known only after its cluster has started."""
         return known() if self.is_in_containers else Secrets(self._app.system)
 
     def close(self) -> None:
-        """End the cluster, and the start of the next."""
+        """Stop the current cluster, and cancel the early start of the next one."""
         with contextlib.closing(self._standby):
             self.end_cluster()
 
@@ -353,7 +353,7 @@ class Runner:
         return sorted(missing)
 
     def _await_poll(self, point: Point) -> None:
-        """Let an idle caller poll twice before the scenario begins. The number of a later poll counts these."""
+        """Wait for two polls of an idle caller before the scenario begins. Later polls are numbered after these."""
         name, until_s = (point.source, point.target, *point.message), time.monotonic() + self.patience_s
         self._traffic.read()  # these may have come before the fault was set
         polls = 0
@@ -419,7 +419,10 @@ class Runner:
 
 
 def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:
-    """Count the runs that wait for an exchange, which may come after some number of runs or after some time."""
+    """Yield run numbers until `seconds` have passed and there were `at_least` runs.
+
+    An awaited exchange may come after some number of runs, or after some time.
+    """
     until_s = time.monotonic() + seconds
     return itertools.takewhile(lambda it: it < at_least or time.monotonic() < until_s, itertools.count())
 

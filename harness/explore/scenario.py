@@ -42,7 +42,7 @@ class Stuck(BaseException):
 
 
 class Scenario:
-    """A plain scenario runs in the caller's thread. All runs of an async one share one event loop."""
+    """A user's scenario function. A plain one runs in the caller's thread; all runs of an async one share a loop."""
 
     def __init__(
         self, function: Callable[..., object], timeout_s: float, check: Callable[..., object] | None = None

@@ -25,7 +25,7 @@ class Timers:
         self._touched: dict[tuple[str, int], bool] = {}
 
     def has_disturbed(self, order: str, trace: Trace) -> bool:
-        """Note a run, and tell whether it had a step or a doubt that this order is not known to have."""
+        """Record a run, and tell whether it had a step or a guess that is not yet known to be usual."""
         kinds: set[_Kind] = {(it,) for it in trace.doubts}
         for choice in trace.choices:
             if choice.request is None or not choice.is_request:
@@ -43,7 +43,7 @@ class Timers:
         return not kinds <= self._usual
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
-        """Yield a sentence on each step that did not come again. It is a gap if it conflicts with a function's."""
+        """Yield a sentence on each step that did not recur. It is a gap if it conflicts with a function's step."""
         for kind, choice in self._background.items():
             if kind in self._usual or choice.request is None:
                 continue

@@ -1,4 +1,4 @@
-"""Chooses what to explore of a recording, and enters all else in the account."""
+"""Chooses which recorded requests to explore, and lists the others in the account as left out."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ class Chooser:
         self.names: list[str] = []
 
     def cases(self, wanted: Sequence[str] = ()) -> list[Case]:
-        """Return each request alone and against itself, and then the pairs. wanted: the names of some cases"""
+        """Return the cases: each request alone, each in a race with itself, and then races of two requests.
+
+        wanted: the names of the cases to return; if it is empty, all
+        """
         self._enter_unrecorded()
         kinds = self._kinds()
         self.names = [*kinds]
@@ -125,7 +128,7 @@ class Chooser:
         return kinds
 
     def _only_logs_in(self, write: Write) -> bool:
-        """Tell whether a request has saved a session, and beside it only times such as that of the last login."""
+        """Tell whether a request has only saved a session, and perhaps updated times such as that of the last login."""
         comparison = Comparison(self._rules, self._sessions)
         is_idle = not comparison.view(write.changes)
         return is_idle and any(it.table in comparison.sessions for it in write.changes)

@@ -79,7 +79,7 @@ class Recording:
 
 
 def work(changes: State) -> list[Fact]:
-    """Return the changes but for renewed times and keys that expire, which reads and heartbeats cause too."""
+    """Return the changes except renewed timestamps and expiring keys, which reads and heartbeats cause too."""
     return [it for it in Masks().view(changes).elements() if it.kind != "touch" and not it.change.expires]
 
 

@@ -137,7 +137,7 @@ class Shell:
 
 
 def _show(real: Path, shown: Path) -> None:
-    """Let relative paths in one folder lead to the files of another."""
+    """Make the files of `real` appear in `shown`: copy small files, and link to everything else."""
     with contextlib.suppress(PermissionError):
         for path in [it for it in real.iterdir() if not (shown / it.name).exists()]:
             with contextlib.suppress(OSError):  # it is gone, or cannot be read

@@ -123,7 +123,7 @@ class Command:
         self._scenario_output = self._output
 
     def can_return(self) -> bool:
-        """Return whether the scenario, which has just ended, would have gone the same way in any crash state."""
+        """Return whether the scenario that has just ended would have run the same way in every crash state."""
         return not self._ran_again and not control.ask(self._disk.path, "is_used")
 
     def return_to(self, crash: Crash) -> None:
@@ -161,7 +161,7 @@ class Command:
         return stdout
 
     def _comes_to_the_point(self) -> bool:
-        """Wait until the disk stands still, the program has ended, or time is up."""
+        """Wait until the disk blocks at the crash point, the program has ended, or the time is up."""
         deadline_s = time.monotonic() + self._timeout_s
         while not self._disk.reached(_LOOK_S):
             if self._launcher.wait(0) is not None or time.monotonic() > deadline_s:

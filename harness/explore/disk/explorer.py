@@ -60,7 +60,10 @@ _NO_SYNCS = "sync() and syncfs() in this setting"
 
 @contextmanager
 def subjects(system: Any, seed: int, network: str | None, timeout_s: float) -> Iterator[NewSubject]:
-    """Yield what starts the system on fresh disks. A Program without `port` and `ready` runs and ends."""
+    """Yield a function that starts the system on fresh disks.
+
+    A Program without `port` and `ready` is treated as a command that runs and ends, and not as a server.
+    """
     if isinstance(system, Program):
         if not system.ports and Description.of(system).ready is None:
             with scratch_disk() as disk:
@@ -99,7 +102,7 @@ class DiskExplorer:
     _calls: dict[str, str] = field(default_factory=dict)
 
     def explore(self, selection: Selection) -> None:
-        """Fill in the result."""
+        """Run the selected trials, and record them in the result."""
         result, progress = self.result, self.progress
         try:
             progress.doing("running the scenario without faults")
@@ -152,7 +155,10 @@ class DiskExplorer:
         return trial, crash
 
     def _confirmed(self, point: Point, crash: Crash, trial: Trial) -> Trial:
-        """Repeat a failure. Then find the first change that does harm by overtaking the missing one."""
+        """Repeat a failure to confirm it.
+
+        Then find the first change that causes the failure by reaching the disk before the missing change.
+        """
         for _ in range(_CONFIRMATIONS):
             again, met = self._attempt(point, crash)
             if again.outcome is Outcome.FAIL or met.unsynced == crash.unsynced:
@@ -228,7 +234,7 @@ class DiskExplorer:
     def _check_states(
         self, app: Command, crash: Crash, trial: Trial, search: Search, check: Callable[[], None]
     ) -> None:
-        """Check one state after another without running the scenario again, as long as its notes stay true."""
+        """Check one crash state after another without rerunning the scenario, until a check changes its variables."""
         notes, passed = Notes(self.scenario.function), crash.state
         check()
         search.advance(crash)

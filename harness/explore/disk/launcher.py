@@ -18,7 +18,7 @@ _ENDS_WITHIN_S = 30.0
 
 
 class Launcher:
-    """Our end of that parent (disks/parent.py). It runs one command at a time.
+    """The harness' handle on the parent process (disks/parent.py) that runs one command at a time.
 
     stdin, stdout, stderr: the files of the last command
     """

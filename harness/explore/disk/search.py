@@ -16,7 +16,10 @@ _VARIES = "the program's unsynced changes differ from run to run"
 
 
 class Search:
-    """left: the states that are still to be tried. The first run that meets the fault lists them"""
+    """The search through the crash states of one power failure.
+
+    left: the states that are still to be tried. The first run that meets the fault lists them
+    """
 
     def __init__(self, point: Point, most: int, seed: int) -> None:
         # A trial line must reach the state that failed, also if an earlier release has drawn it.
@@ -36,16 +39,16 @@ class Search:
             self._unsynced, self._chosen = crash.unsynced, len(states)
 
     def fits(self, crash: Crash) -> bool:
-        """Return whether a run has met the fault with the changes that the states were made of."""
+        """Return whether a run has met the fault with the same unsynced changes from which the states were listed."""
         return crash.hit and crash.unsynced == self._unsynced
 
     def advance(self, crash: Crash) -> None:
-        """Note that the first state left has had its turn."""
+        """Note that the first of the remaining states has been tried."""
         self.left.popleft()
         self._tried += self.fits(crash)
 
     def enter(self, account: Account, outcome: Outcome) -> None:
-        """Enter every state. After a failure, the others cannot change the trial's outcome."""
+        """Record every state in the account. After a failure, the other states cannot change the trial's outcome."""
         point, size = self._point, self._chosen + self._others
         if not size:
             return

@@ -46,7 +46,7 @@ class Crash:
     unsynced: list[str] = field(default_factory=list, init=False)
 
     def prepare(self, disk: Disk) -> None:
-        """Have the disk keep what its crash states are made of."""
+        """Before a power failure, have the disk record the changes from which its crash states are built."""
         if self.fault == "power-off":
             control.ask(disk.path, "follow")
 

@@ -70,7 +70,7 @@ class Comparison:
         self._has_other_work = False
 
     def learn(self, states: Sequence[State], *, only_reads: bool = False) -> None:
-        """Take the states of equal runs."""
+        """Learn from the states of equal runs which values vary, and which tables and calls are usual."""
         self.masks.learn(states)
         facts = [it for state in states for it in self.masks.view(state)]
         self._usual |= {it.table for it in facts}
@@ -145,7 +145,10 @@ class Comparison:
         return match
 
     def undone(self, state: State, wanted: State) -> list[Difference]:
-        """Return the refunds and the like that only faults cause, unless the state has more calls for them to undo."""
+        """Return the compensating calls, such as refunds, that only faults cause.
+
+        Return none if the state has more ordinary calls than expected, since those may be what was undone.
+        """
         got, usual = (
             sum(
                 it.change.store == _STUB and not self._is_unusual_call(it)
@@ -182,7 +185,7 @@ class Comparison:
         return self._excuse_record(difference, fact, is_surplus, in_race) if self._has_other_work else ""
 
     def _excuse_record(self, difference: Difference, fact: Fact, is_surplus: bool, in_race: bool) -> str:
-        """Return why a difference only records how the work was done, if it does."""
+        """Return why a difference does not count if it only records how the work was done, as a log does; else ""."""
         wanted = difference.wanted
         if is_surplus and (_is_log(fact) or (in_race and _is_transition(fact))):
             return "but a log may have a row for each attempt"

@@ -99,7 +99,7 @@ class UnderFault:
         return self._finding(Rule.REFUSED, sentence, done)
 
     def _atomic(self, reply: Reply, state: State) -> Finding | None:
-        """Retry as a user would, and judge what stays."""
+        """Retry the action as a user would, and judge the state that remains."""
         ends, name = [self._once.state, self._twice.state], self._name
         if self._is_scripts_own(state):
             return None
@@ -144,9 +144,9 @@ class UnderFault:
         return again
 
     def _is_scripts_own(self, state: State) -> bool:
-        """Tell whether a state follows from what the action itself has sent, whatever the application does.
+        """Tell whether the action's own requests explain a state, so that the application is not to blame.
 
-        An action may retry, and one of several requests may end before its last.
+        An action may retry by itself, and an action with several requests may stop before its last one.
         """
         calls, usual = self._bench.calls(), self._once.calls
         if len(calls) > len(usual) and not self._comparison.match(state, self._twice.state).differences:

@@ -36,10 +36,11 @@ class NotJudged(Exception):
 
 
 class Expected:
-    """The ends of a case without faults. Raises NotJudged.
+    """The expected results of a case, learned from runs without faults. Raises NotJudged.
 
-    alone: the run of each action by itself. serial: of one action, that of two runs; of a race, that of each order
-    runs:  those that the cluster has made, which cases share. broken: the tables of its confirmed findings
+    alone:  the run of each action by itself
+    serial: for one action, the result of running it twice; for a race, the result of each serial order
+    runs:   the runs made on this cluster, which cases share. broken: the tables of its confirmed findings
     """
 
     def __init__(self, bench: Bench, case: Case, runs: Runs) -> None:

@@ -1,4 +1,4 @@
-"""Finds the files of the user's own folder that an application writes. No state has them, and no reset."""
+"""Finds the files that an application writes into the user's own folder. They are neither compared nor reset."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tells what a reply has told the user."""
+"""Interprets the reply of an action: its HTTP status, and whether it reports a failure."""
 
 from __future__ import annotations
 

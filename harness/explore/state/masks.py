@@ -108,7 +108,7 @@ class Masks:
         return Fact(table, "update" if others else "touch", change.key, values, change)
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
-        """Tell whether a time has moved on to the present, or within its day."""
+        """Tell whether a timestamp has advanced to the present, or within the same day."""
         before, after = TIME.fullmatch(old or ""), TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False

@@ -72,7 +72,10 @@ class _Column:
 
 @dataclass
 class _Table:
-    """rows: by the values of their locating columns, which are those of the key if the table has one"""
+    """A tracked table.
+
+    rows: its rows by their place: the values of the locating columns, which are the key's if the table has one
+    """
 
     label: str
     columns: list[_Column]
@@ -90,7 +93,7 @@ class _Table:
         return tuple(row[at] for at in self.locating)
 
     def index(self, columns: Sequence[int]) -> dict[_Row, set[_Row]]:
-        """Return the places of rows by the values of some columns. It keeps places that no longer fit."""
+        """Return an index from the values of some columns to the places of rows. It may contain outdated places."""
         if (key := tuple(columns)) not in self.indexes:
             self.indexes[key] = defaultdict(set)
             for place, rows in self.rows.items():
@@ -99,7 +102,10 @@ class _Table:
         return self.indexes[key]
 
     def where(self, places: Sequence[_Row]) -> str:
-        """Match exactly these places. The first comparison uses the index, and the second overrides the collation."""
+        """Return a WHERE condition that matches exactly these places.
+
+        For each column, the first comparison uses the index, and the second overrides the collation.
+        """
 
         def match(column: _Column, value: bytes | None) -> str:
             exact = "null" if value is None else f"x'{value.hex()}'"

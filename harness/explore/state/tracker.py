@@ -94,7 +94,7 @@ class Tracker(Protocol):
         """Change the store so that this is its delta."""
 
     def changes(self, delta: Delta) -> Iterable[Change]:
-        """Spell out a delta."""
+        """Convert a delta into changes of rows."""
 
     def close(self) -> None: ...
 
