@@ -57,7 +57,7 @@ def count(facts: Facts, link: Link, what: str) -> int:
 
 
 def shown(facts: Facts, links: Sequence[Link]) -> bool:
-    """Return whether users' own commands have shown the fault on all these links, which Crosswind cannot measure."""
+    """Return whether the user's commands have proven the fault on all these links, which Crosswind cannot measure."""
     return all("proof" in facts.get(name(link), {}) for link in links)
 
 

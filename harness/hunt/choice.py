@@ -512,7 +512,7 @@ class Chooser:
     def _group(
         self, ranked: Sequence[str], most: int, fits: Callable[[Sequence[str], str], bool]
     ) -> list[str]:
-        """Return the first words that fit together. Those of spoiled runs go into ever smaller groups."""
+        """Return the best-ranked names that fit into one run. Each spoiled run halves the group size for its names."""
         first, *others = ranked
         group = [first]
         for other in others:

@@ -34,7 +34,7 @@ class PairChooser:
         self._tries.update(mix.turns)
 
     def learn(self, outcome: Outcome) -> None:
-        """Take back the pairs that a run had no time for. If it began none, they all count, so that others follow."""
+        """Uncount the pairs that a run had no time for. If it began none, count all, so that others get a turn."""
         if begun := {*outcome.pairs, *outcome.unproven_pairs}:
             self._tries.subtract({*outcome.attempt.mix.turns} - begun)
 

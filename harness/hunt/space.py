@@ -284,7 +284,7 @@ class Space:
         return word in (NO_FAULT, *options.workloads, *self._named, *options.include, *counts)
 
     def _wanted(self, words: Sequence[str]) -> list[str]:
-        """Return the words that are not left out. With a fault, the faults that contain it are left out."""
+        """Return the workloads or faults that are not left out. Leaving out a fault drops those that include it."""
         unpromised = {*self.system.options.not_promised}
         for word in words:
             if self.is_asked(word):

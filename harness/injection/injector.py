@@ -231,7 +231,7 @@ class Injector:
         return now_s() - self.late_s + self._done_within_s
 
     def _count_delay(self, due: float) -> None:
-        """Steps of several nemeses may be late at the same time; the slowest counts."""
+        """Update the schedule's delay after a step. If several nemeses are late at once, the slowest counts."""
         self.late_s = max(self.late_s, now_s() - due)
 
     async def _sleep_until(self, due: float) -> None:

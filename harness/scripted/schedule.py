@@ -396,7 +396,7 @@ class Schedule:
         return [it for it in (*self._started, *busy) if self._is_free(it) and it not in self._given_up]
 
     def _is_free(self, actor: str) -> bool:
-        """Tell whether an actor has neither ended, nor a step, nor a wait in a server."""
+        """Tell whether an actor runs freely: it has not ended, has no held step, and does not wait in a server."""
         if actor in self._started and self._started[actor].done():
             return False
         # A step may be done and still open, if the actor's next request is heard of at the same time.

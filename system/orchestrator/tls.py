@@ -92,7 +92,7 @@ def make_server(tls: Tls | None) -> grpc.aio.Server:
 
 
 def listen(server: grpc.aio.Server, address: str, tls: Tls | None) -> None:
-    """Raises RuntimeError if the address is taken."""
+    """Make the server listen on the address, with TLS if configured. Raises RuntimeError if the address is taken."""
     if tls is None:
         server.add_insecure_port(address)
     else:
