@@ -107,7 +107,7 @@ class Orders:
         return heapq.heappop(self._queue)
 
     def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
-        """Note that an order was not checked. No later order waits for a poll whose end these choices waited for."""
+        """Note that an order was not checked. Later orders do not wait for the polls that these choices waited for."""
         self._endless.update(it.poll[1:] for it in choices if it.poll and it.polls)
         self._missed = min(self._missed, order.switches)
         self._account.leave_out(self._unit, self._case(order), reason)

@@ -78,7 +78,7 @@ class Bench:
 
     @property
     def pause_s(self) -> float:
-        """Return how long a state must stay that may be the end of the work, or only a step of it."""
+        """Return how long a state must stay unchanged if it could be the end of the work, or only a step of it."""
         return max(2 * self.gap_s, 0.1) if self.is_late else 0.0
 
     @property

@@ -103,7 +103,7 @@ class Expected:
         return self.comparison.masks.extent() != before
 
     def is_confirmed(self, match: Match) -> bool:
-        """Tell whether a state differs only as one did that was not mended in time, so that no trial waits again."""
+        """Tell whether a state differs only in tables with a confirmed finding, so that no trial waits for repair."""
         tables = {it.table for it in match.differences}
         return bool(tables) and tables <= self.broken and not match.excused
 

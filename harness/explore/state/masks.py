@@ -139,7 +139,7 @@ class Masks:
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
     def _whole_minutes(self, state: State) -> set[str]:
-        """Return the times that were chosen, as that of an appointment is. A rounded present is none of them."""
+        """Return the times that were chosen, such as an appointment's: whole minutes that are far from the present."""
         times = (it for change in state for _, leaf in leaves(change.new) for it in TIME.finditer(leaf or ""))
         return {
             it[0]
