@@ -114,7 +114,7 @@ class Jobs:
             self.collect()
 
     def finish(self) -> None:
-        """Let the idle processes end their clusters in order, which may still show a problem or a stranger."""
+        """Let the idle processes stop their clusters. That may reveal a problem or a call to an unknown server."""
         for pipe in self._idle:
             with contextlib.suppress(OSError):
                 pipe.send(None)

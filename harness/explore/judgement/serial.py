@@ -117,7 +117,7 @@ class Race:
         return notes
 
     def _both_delete(self) -> bool:
-        """Tell whether both have asked to delete something. Using up a voucher, or taking from a stock, is not that."""
+        """Tell whether both actions asked to delete something. Using a voucher or reducing a stock does not count."""
         view = self._expected.comparison.view(self._expected.alone[0].state)
         changes = [it for it in view if it.kind != "insert"]
         only_counts = bool(changes) and all(
