@@ -143,6 +143,8 @@ class Chooser:
             # A half of a pair hits only one node, so it does not replace a turn of its own.
             faults = () if mix.turns else outcome.faults_tried
             self._tried.update(mix.workloads, faults, mix.shapes if outcome.is_judged else ())
+        if outcome.ending == "excluded" and len(_singles(mix)) == 1:  # the known finding would only come back
+            self._tried.update(mix.nemeses)
         if failure is not None:
             key = failure.name, outcome.failed_workload, mix.nodes
             self._failed[key] += is_drawn or not self._failed[key]
@@ -214,10 +216,15 @@ class Chooser:
         begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
         begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
         due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
+        if self._owed_alone(possible) and not any(map(self._space.is_asked, due)):
+            return ["deep"]
         if self._pair_chooser.has_asked_due and not any(map(self._space.is_asked, due)):
             return ["pairs", "broad", "deep"]
         if not due:
-            sorts = sorted(SHARES, key=lambda sort: begun[sort] / SHARES[sort])
+            # A single fault has only the pair with itself, which must not fill the hunt.
+            kinds = {it for it, _ in possible if it != NO_FAULT and self._harms[it] not in self._masking}
+            shares = SHARES if len(kinds) > 1 else SHARES | {"pairs": SHARES["broad"]}
+            sorts = sorted(shares, key=lambda sort: begun[sort] / shares[sort])
             return ["broad", *sorts] if self._keys_are_due(most_s) else sorts
         running = Counter(_sort(it) for it in self._running if it.nemeses != CALM)
         if running.total() - running["deep"] > 2 * running["deep"]:
@@ -227,6 +234,17 @@ class Chooser:
         # The faults of a spoiled run join no pair until smaller runs have cleared them.
         most = 1 if any(self._spoiled[it] for it in due) else begun["broad"]
         return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
+
+    def _owed(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
+        """Return the (fault, nodes) of the named faults that are due."""
+        return [
+            it for it in possible if it[0] != NO_FAULT and self._space.is_asked(it[0]) and self._is_due(it[0])
+        ]
+
+    def _owed_alone(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
+        """Return those that no broad run would try."""
+        shared = {fault for fault, _ in self._mixable(possible)}
+        return [it for it in self._owed(possible) if it[0] not in shared]
 
     def _mixable(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
         """Return the (fault, nodes) that may share a run with other faults."""
@@ -342,9 +360,7 @@ class Chooser:
         return Mix(workload, tuple(faults), nodes, 1, length_s, AUTO_RATE, CLIENTS, back_to_back=True)
 
     def _deep_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix:
-        named = [
-            it for it in possible if it[0] != NO_FAULT and self._space.is_asked(it[0]) and self._is_due(it[0])
-        ]
+        named = self._owed_alone(possible) or self._owed(possible)
         fault, nodes = _best(rng, {lead: self._depth_score(*lead) for lead in named or possible})
         if fault == NO_FAULT:
             return self._calm(rng, nodes)

@@ -80,7 +80,7 @@ def _enter_choices(
                 "no effect in a run that passed or failed" if unit == FAULTS else "no run passed or failed"
             )
         reason = space.why_not(case) or reason
-        if space.is_asked(case) and "excluded" not in endings and (endings or unit == WORKLOADS):
+        if space.is_asked(case) and "excluded" not in endings:
             account.leave_out(unit, case, f"asked for, but {reason}", Effect.UNKNOWN)
         else:
             account.leave_out(

@@ -410,3 +410,15 @@ def test_shrinking_finds_out_whether_both_halves_were_needed(needs, name, told):
     assert (str(finding.name), order(finding)) == (f"lost-write/{name}", told)
     assert told in Path("report.html").read_text()
     assert all(it.attempt.times > 10 for it in summary.outcomes if it.attempt.purpose == "repeat")
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_named_fault_goes_first_although_it_has_a_known_finding(seed):
+    given = {"nemeses": ("kill", "pause"), "exclude": ("lost-write/kill",), "nodes": (1,)}
+    summary = hunted(correct, seed=seed, time_s=30, **given)
+    assert {mix.nemeses for mix in mixes(summary)[1:3]} == {("kill",), ("pause",)}
+
+
+def test_a_named_fault_that_was_never_drawn_prevents_a_pass():
+    summary = hunted(correct, nemeses=("kill", "pause"), exclude=("lost-write/kill",), time_s=18)
+    assert summary.conclusion[0] == "unknown" and "asked for, but not drawn yet" in summary.blockers[0]
