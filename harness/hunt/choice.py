@@ -216,7 +216,7 @@ class Chooser:
         begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
         begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
         due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
-        if self._owed_alone(possible) and not any(map(self._space.is_asked, due)):
+        if self._owed_alone(possible):
             return ["deep"]
         if self._pair_chooser.has_asked_due and not any(map(self._space.is_asked, due)):
             return ["pairs", "broad", "deep"]
@@ -242,9 +242,11 @@ class Chooser:
         ]
 
     def _owed_alone(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return those that no broad run would try."""
-        shared = {fault for fault, _ in self._mixable(possible)}
-        return [it for it in self._owed(possible) if it[0] not in shared]
+        """Return the named faults whose own run is due. A broad run would leave them out, or put them last."""
+        mixable, owed = {fault for fault, _ in self._mixable(possible)}, self._owed(possible)
+        lasting = [it for it in owed if does_of(it[0]).opt_in]
+        # One broad run tries many named faults, so it goes before those that have a known finding.
+        return lasting or ([] if any(fault in mixable for fault, _ in owed) else owed)
 
     def _mixable(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
         """Return the (fault, nodes) that may share a run with other faults."""

@@ -27,6 +27,7 @@ from crosswind.nemesis.schedule import Schedule, from_json, in_order, repeated, 
 from crosswind.reports.hunt.groups import Case
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
 from crosswind.reports.hunt.names import harms
+from crosswind.system.loading import name_of
 
 # SHRINKS: the most smaller runs that may pass, if the failure always comes back.
 REPEATS, SHRINKS = 3, 16
@@ -77,7 +78,7 @@ def follow_up(
     if in_vain < allowed and case.first.reached != "start":
         tried = [_conditions(it) for it in (attempt("shrink", mix, faults), *(it.attempt for it in shrinks))]
         passed = [_conditions(it.attempt) for it in shrinks if it.ending == "yes"]
-        for smaller in _smaller(plan, mix, faults, case, others):
+        for smaller in _smaller(plan, mix, faults, case, others, options.include):
             with contextlib.suppress(PlanError):  # the system may have a crash point's harm only at points
                 conditions = _conditions(candidate := attempt("shrink", *smaller))
                 if conditions not in tried and not any(conditions <= it for it in passed):
@@ -163,7 +164,7 @@ def _conditions(attempt: Attempt) -> set[object]:
 
 
 def _smaller(
-    plan: Plan, mix: Mix, faults: Sequence[Fault], case: Case, others: Sequence[Case]
+    plan: Plan, mix: Mix, faults: Sequence[Fault], case: Case, others: Sequence[Case], included: Sequence[str]
 ) -> Iterator[Smaller]:
     """Yield smaller runs. Those that decide the name come first: fewer kinds of fault, and no crash point."""
     failure = case.failure
@@ -172,6 +173,9 @@ def _smaller(
     # A kind that came before more failures with this symptom is the likelier cause.
     alike = [it.failure.name.faults for it in others if it.failure.name.symptom == failure.name.symptom]
     kinds.sort(key=lambda word: -sum(harms([word])[0] in names for names in alike))
+    # The likeliest of all is one that the user has added, since that is what they doubt.
+    added = harms(map(name_of, included))
+    kinds.sort(key=lambda word: harms([word])[0] not in added)
 
     def only(words: Sequence[str]) -> list[Fault]:
         return [fault for fault in faults if fault[0].word in words]

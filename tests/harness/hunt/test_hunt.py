@@ -422,3 +422,10 @@ def test_a_named_fault_goes_first_although_it_has_a_known_finding(seed):
 def test_a_named_fault_that_was_never_drawn_prevents_a_pass():
     summary = hunted(correct, nemeses=("kill", "pause"), exclude=("lost-write/kill",), time_s=18)
     assert summary.conclusion[0] == "unknown" and "asked for, but not drawn yet" in summary.blockers[0]
+
+
+@pytest.mark.parametrize("fault", ["wipe", "bit-rot"])
+def test_an_included_fault_with_lasting_damage_gets_an_early_run_of_its_own(fault):
+    summary = hunted(correct, include=(fault,), time_s=45)
+    assert mixes(summary)[1].nemeses == (fault,) and mixes(summary)[1].time_limit_s <= 10
+    assert summary.conclusion[0] == "yes" and len(mixes(summary)[2].nemeses) > 1

@@ -20,7 +20,7 @@ FAULTS = [
 ]
 
 
-def followed(fails, blamed):
+def followed(fails, blamed, **given):
     """Return a case after all its runs. fails: (the kinds of fault, the mix) -> whether a run fails"""
 
     def outcome(attempt, steps):
@@ -39,7 +39,7 @@ def followed(fails, blamed):
     ]
     mix = Mix("register+set", tuple(it[0] for it in FAULTS), 3, 1, 25, back_to_back=True, keys=1, quiet_s=5)
     case = Case(outcome(Attempt(1, mix), to_json(steps)))
-    while attempt := follow_up(Options(STORE, 1), case, len(case.follow_ups) + 2):
+    while attempt := follow_up(Options(STORE, 1, **given), case, len(case.follow_ups) + 2):
         case.follow_ups.append(outcome(attempt, attempt.schedule))
     return case
 
@@ -88,3 +88,8 @@ def test_a_repeat_allows_each_fault_a_slow_failover(tmp_path):
     )
     attempt = follow_up(Options(str(tmp_path / "slow.py"), 1), case, 2)
     assert (attempt.purpose, attempt.times) == ("repeat", 4)
+
+
+def test_an_included_fault_is_the_first_to_be_tried_alone():
+    case = followed(lambda kinds, _: "stop" in kinds, 4, include=("stop",))
+    assert case.follow_ups[0].attempt.mix.nemeses == ("stop",)
