@@ -23,6 +23,8 @@ from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space, fitted, has_key
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.pairs import Pair, kinds_in
+from crosswind.nemesis.process.kill import Kill
+from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
     HOT_KEY,
     LARGE_VALUES,
@@ -193,6 +195,8 @@ class Chooser:
         # A short run without faults comes first: it shows a broken description, and bugs that need no fault.
         if calm and not space.has_worked and all(it.nemeses != CALM for it in self._running):
             mix = self._calm(rng, calm[0])
+        elif restarts := self._restarts(rng, possible, most_s):
+            return restarts
         else:
             possible = [it for it in possible if it[0] == NO_FAULT or self._cost_s(*it) * 1.5 <= most_s]
             if not possible or (all(fault == NO_FAULT for fault, _ in possible) and len(space.faults) > 1):
@@ -207,6 +211,28 @@ class Chooser:
 
     def _calm(self, rng: Random, nodes: int) -> Mix:
         return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
+
+    def _restarts(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
+        """Return the one run that restarts a single node again and again, if it is due: after the first faults.
+
+        No replica hides what that node loses or brings back. The run has no shape, since deleted keys must be left alone.
+        """
+        fault = next((it for it in (Kill.name, Stop.name) if (it, 1) in possible), None)
+        if fault is None or self._led[fault, 1] or self._harms[fault] in self._masking or most_s < SHORTEST_S:
+            return None
+        has_begun = any(it in self._tried for it in self._space.faults if it != NO_FAULT)
+        if not has_begun or self._owes_faults or self._pair_chooser.has_asked_due:
+            return None
+        return Mix(
+            self._shared(rng, [fault], 1, first=self._space.deleting),
+            (fault,),
+            1,
+            rng.randrange(1, 1_000_000),
+            self._length_s(rng, fault, 1, most_s, 1.0),
+            AUTO_RATE,
+            CLIENTS,
+            back_to_back=True,
+        )
 
     def _sorts(self, possible: Sequence[tuple[str, int]], most_s: float) -> list[str]:
         """Return the sorts of run, the most urgent first.
@@ -502,17 +528,24 @@ class Chooser:
                 scores[workload] *= FAILED_WORKLOAD**times
         return scores
 
-    def _shared(self, rng: Random, faults: Sequence[str], nodes: int, most: int = MOST_WORKLOADS) -> str:
-        """Return the workloads of a run as one word: the best for its faults, and those that are due."""
+    def _shared(
+        self,
+        rng: Random,
+        faults: Sequence[str],
+        nodes: int,
+        most: int = MOST_WORKLOADS,
+        first: Sequence[str] = (),
+    ) -> str:
+        """Return the workloads of a run as one word: `first`, the best for its faults, and those that are due."""
         space, scores = self._space, self._workloads(faults, nodes)
         best, least = _best(rng, scores), FAILED_WORKLOAD * 2 * max(scores.values())
 
-        def rank(workload: str) -> tuple[bool, bool, bool, float]:
+        def rank(workload: str) -> tuple[bool, bool, bool, bool, float]:
             is_due = self._is_due(workload)
             # A user-defined workload runs alone, so it must lead.
             leads = workload == best or (is_due and is_own(workload))
             jittered = scores[workload] * rng.uniform(1 - JITTER, 1 + JITTER)
-            return is_due and space.is_asked(workload), leads, is_due, jittered
+            return workload in first, is_due and space.is_asked(workload), leads, is_due, jittered
 
         def fits(group: Sequence[str], other: str) -> bool:
             together = Mix("+".join([*group, other]), tuple(faults), nodes)

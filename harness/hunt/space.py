@@ -31,6 +31,7 @@ from crosswind.reports.hunt.names import NO_FAULT, harms
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import FAULT, WORKLOAD, Kind, LoadError, is_own, load, name_of
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
+from crosswind.workloads.deleting import Deleting
 
 # These hit parts that no user's system has.
 OF_THE_ORCHESTRATOR = tuple(
@@ -181,6 +182,15 @@ class Space:
         """Return the key in `left_out` of a dropped part of this mix; "" if none was dropped."""
         parts = self._parts(mix)
         return min((_joined(dropped) for dropped in self._dropped if dropped <= parts), default="")
+
+    @property
+    def deleting(self) -> list[str]:
+        """Return the workloads for whose deletes the client has a method."""
+        return [
+            name
+            for name, kind in WORKLOADS.items()
+            if issubclass(kind, Deleting) and kind.delete_method in self.system.methods
+        ]
 
     @property
     def is_shared(self) -> bool:

@@ -120,7 +120,7 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
     ]
     calm, *later = mixes(summary)
     early = [mix for mix in later[:6] if not mix.turns and "many keys" not in mix.shapes]
-    assert calm.nemeses == ("none",) and later[1].turns and summary.outcomes[1].at_s < 60
+    assert calm.nemeses == ("none",) and later[2].turns and summary.outcomes[2].at_s < 60
     assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
     assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
     assert {it for mix in (calm, *later[:6]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
@@ -429,3 +429,13 @@ def test_an_included_fault_with_lasting_damage_gets_an_early_run_of_its_own(faul
     summary = hunted(correct, include=(fault,), time_s=45)
     assert mixes(summary)[1].nemeses == (fault,) and mixes(summary)[1].time_limit_s <= 10
     assert summary.conclusion[0] == "yes" and len(mixes(summary)[2].nemeses) > 1
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_single_node_is_restarted_early_under_a_workload_that_deletes(seed):
+    Path("deletes.py").write_text(
+        "from tests.systems.stores.described import Led\n"
+        "class Mine(Led):\n class Client(Led.Client):\n  def delete(self, key): ...\n"
+    )
+    mix = mixes(hunted(correct, system="deletes.py", seed=seed, time_s=45))[2]
+    assert (mix.nemeses, mix.nodes, mix.workloads[0], mix.shapes) == (("kill",), 1, "register", ())
