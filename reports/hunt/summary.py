@@ -90,10 +90,13 @@ class Summary:
                 f"{missed} of {runs} neither passed nor failed; the others tried {extent}",
             )
         if validity is Validity.VACUOUS:
-            return (
-                validity,
-                f"No run passed under faults: {extent} tried. See the reasons, or give more --time",
-            )
+            said = f"{extent} tried. See the reasons, or raise --time-limit"
+            if known := sum(it.ending == "excluded" for it in self.outcomes):
+                said = (
+                    f"{count(known, 'run')} ended in a known finding, which hides all others."
+                    " Draw other faults with --nemesis, or mend the finding"
+                )
+            return validity, f"No run passed under faults: {said}"
         if validity is Validity.UNKNOWN:
             return validity, f"Not all that was asked for was tried; nothing found in {extent}"
         return validity, f"Nothing {'new ' * bool(self.excluded)}found in {extent}"
@@ -122,9 +125,8 @@ class Summary:
         """Say how much happened in the runs that passed or failed."""
         judged = [it for it in self.outcomes if it.is_judged]
         faults, operations = sum(it.faults for it in judged), sum(it.operations for it in judged)
-        return f"{count(faults, 'fault')} took effect and {count(operations, 'operation')} succeeded" * bool(
-            judged
-        )
+        said = f"{count(faults, 'fault')} took effect and {count(operations, 'operation')} succeeded"
+        return (said + ", not counting the excluded runs" * bool(self.excluded)) * bool(judged)
 
     @cached_property
     def tried(self) -> dict[str, dict[str, Counter[str]]]:

@@ -227,3 +227,16 @@ def test_deletes_that_were_not_tried_are_a_gap_with_its_reason():
     account = account_of(Space(Options(STORE, 1)), [outcome])
     assert cases(account, units.DELETES, tried=True) == {"deletes of register"}
     assert "deletes of set: Client has no method remove" in account.gaps()
+
+
+def test_a_hunt_whose_faults_all_hit_a_known_finding_says_so():
+    known = Failure(Name("lost-write", ("kill",)), "", "", "")
+    summary = hunted(
+        lambda it, steps: steps and Outcome(it, "excluded", failure=known, faults=1),
+        nemeses=("kill",),
+        exclude=("lost-write/kill",),
+        time_s=30,
+    )
+    validity, reason = summary.conclusion
+    assert validity == "vacuous" and "ended in a known finding" in reason and "--time" not in reason
+    assert summary.totals.endswith("not counting the excluded runs")
