@@ -215,7 +215,7 @@ class Chooser:
     def _restarts(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
         """Return the one run that restarts a single node again and again, if it is due: after the first faults.
 
-        No replica hides what that node loses or brings back. The run has no shape, since deleted keys must be left alone.
+        No replica hides what that node loses or brings back. It gets no shape, so deleted keys are left alone.
         """
         fault = next((it for it in (Kill.name, Stop.name) if (it, 1) in possible), None)
         if fault is None or self._led[fault, 1] or self._harms[fault] in self._masking or most_s < SHORTEST_S:
@@ -281,8 +281,10 @@ class Chooser:
         return [it for it in mixable if kinds[it[1]] > 1]
 
     def _nodes(self, rng: Random, sort: str, counts: Iterable[int]) -> int:
-        """Return the node count that this sort of run has had least."""
-        return _best(rng, {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts})
+        """Return a named node count that has had no run, or else the one that this sort of run has had least."""
+        scores = {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts}
+        owed = {*self._space.options.nodes} - {nodes for _, nodes in +self._runs}
+        return _best(rng, {it: score for it, score in scores.items() if it in owed} or scores)
 
     def _room_s(self, nodes: int, most_s: float) -> float:
         """Return the most seconds of load for a run whose faults take turns."""

@@ -119,11 +119,11 @@ def test_a_hunt_tries_everything_first_and_then_goes_deep(seed):
         "wipe",
     ]
     calm, *later = mixes(summary)
-    early = [mix for mix in later[:6] if not mix.turns and "many keys" not in mix.shapes]
+    early = [mix for mix in later[:7] if not mix.turns and "many keys" not in mix.shapes]
     assert calm.nemeses == ("none",) and later[2].turns and summary.outcomes[2].at_s < 60
     assert {it for mix in early for it in mix.nemeses} == summary.tried["faults"].keys() - {"none"}
     assert {it for mix in early for it in mix.workloads} == summary.tried["workloads"].keys()
-    assert {it for mix in (calm, *later[:6]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
+    assert {it for mix in (calm, *later[:7]) for it in mix.shapes} == {"hot key", "quiet time", "many keys"}
     deep = [mix for mix in later if not mix.takes_turns]
     assert {(("crash-point-kill",), 1), (("crash-point-power",), 1)} <= {
         (it.nemeses, it.nodes) for it in deep
@@ -428,7 +428,7 @@ def test_a_named_fault_that_was_never_drawn_prevents_a_pass():
 def test_an_included_fault_with_lasting_damage_gets_an_early_run_of_its_own(fault):
     summary = hunted(correct, include=(fault,), time_s=45)
     assert mixes(summary)[1].nemeses == (fault,) and mixes(summary)[1].time_limit_s <= 10
-    assert summary.conclusion[0] == "yes" and len(mixes(summary)[2].nemeses) > 1
+    assert summary.conclusion[0] == "yes" and any(len(it.nemeses) > 1 for it in mixes(summary))
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
@@ -439,3 +439,9 @@ def test_a_single_node_is_restarted_early_under_a_workload_that_deletes(seed):
     )
     mix = mixes(hunted(correct, system="deletes.py", seed=seed, time_s=45))[2]
     assert (mix.nemeses, mix.nodes, mix.workloads[0], mix.shapes) == (("kill",), 1, "register", ())
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_a_short_hunt_tries_each_named_node_count(seed):
+    summary = hunted(correct, nodes=(3, 5), seed=seed, time_s=35)
+    assert {mix.nodes for mix in mixes(summary)} == {3, 5} and summary.conclusion[0] == "yes"
