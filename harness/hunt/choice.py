@@ -99,7 +99,7 @@ KEYS, VALUE_BYTES, QUIET_S, STRETCH = 4000, (5_000, 70_000), 5.0, 3.0
 
 
 class Chooser:
-    """Draws mixes. The same seed and the same outcomes give the same mixes."""
+    """Chooses the mix of workloads, faults and nodes for each run. The same seed and outcomes give the same mixes."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -155,7 +155,7 @@ class Chooser:
             self._clear_bystanders()
 
     def _clear_bystanders(self) -> None:
-        """Forget the failures that one with fewer faults explains, so that their other faults are drawn as before."""
+        """Forget each failure that a failure with fewer faults explains, so that its other faults are drawn again."""
         names = {name for name, _, _ in self._failed}
         for key in [*self._failed]:
             name, workload, _ = key
@@ -421,7 +421,7 @@ class Chooser:
         return factor * self._fault_weight(fault, nodes) / (1 + tries)
 
     def _shaped(self, rng: Random, mix: Mix, most_s: float) -> Mix:
-        """Give a run the first shape that is due and fits it, or else some by chance."""
+        """Give a run the first shape of load that is due and fits it. If there is none, draw shapes at random."""
         keyed = {it: n for it, n in self._workloads(mix.nemeses, mix.nodes).items() if has_keys(it)}
         takes_keys = keyed and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
         # A fault's first turn is for the workloads that suit it.
@@ -463,17 +463,20 @@ class Chooser:
 
     @property
     def _owes_faults(self) -> bool:
-        """Return whether a named fault still waits for its first effect. It goes before the shapes that cost time."""
+        """Return whether a fault that the user named has had no effect yet. It goes before slow shapes of load."""
         named = [it for it in self._space.faults if it != NO_FAULT and self._space.is_asked(it)]
         return any(it not in self._tried and self._misses(it) < ASKED_TRIES for it in named)
 
     def _is_due(self, word: str) -> bool:
-        """Return whether a workload, fault or shape was not tried, and neither runs now nor has often failed to."""
+        """Return whether a workload, fault or shape is untried, is not running now, and has not missed too often."""
         is_running = any(word in (*it.workloads, *_singles(it), *it.shapes) for it in self._running)
         return word not in self._tried and not is_running and self._misses(word) < ASKED_TRIES
 
     def _misses(self, word: str) -> int:
-        """Count the runs that should have tried a word. One that another of its parts may have spoiled is no miss."""
+        """Count the runs that should have tried a workload, fault or shape, but did not.
+
+        A run does not count if another of its parts may have spoiled it.
+        """
         spoiled = min(self._spoiled[word], MOST_KINDS.bit_length() - 1)
         return self._uses[word] - spoiled + self._in_vain[_family(word)]
 
@@ -483,7 +486,7 @@ class Chooser:
 
     @property
     def _worthwhile_s(self) -> float:
-        """Return the length of load that is worth a cluster's start and end."""
+        """Return how long a load must last to be worth the time that a cluster takes to start and stop."""
         return LOAD_PER_OVERHEAD * statistics.median_low(self._overheads_s or [0.0])
 
     def _turn_s(self, nodes: int) -> float:
@@ -494,7 +497,7 @@ class Chooser:
         return self._turn_s(nodes) * self._cost(fault, nodes)
 
     def _cost(self, fault: str, nodes: int) -> float:
-        """Return how long a fault's turn takes, beside that of a plain outage."""
+        """Return how long a fault's turn takes, relative to the turn of a plain outage."""
         needs = self._space.needs.get((fault, nodes))  # a resumed hunt may have other options
         if needs is None or is_own(fault):
             return 1.0
@@ -538,7 +541,7 @@ class Chooser:
         most: int = MOST_WORKLOADS,
         first: Sequence[str] = (),
     ) -> str:
-        """Return the workloads of a run as one word: `first`, the best for its faults, and those that are due."""
+        """Return a run's workloads, joined by "+": `first`, the best one for its faults, and those that are due."""
         space, scores = self._space, self._workloads(faults, nodes)
         best, least = _best(rng, scores), FAILED_WORKLOAD * 2 * max(scores.values())
 

@@ -96,7 +96,10 @@ def _had_no_turn(outcome: Outcome, fault: str) -> bool:
 
 
 def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
-    """Enter each two faults in their order. Any proven way counts for both, but a named pair needs its own."""
+    """Record each ordered pair of faults in the account.
+
+    One proven variant counts for the whole pair. But a variant that the user named must itself be proven.
+    """
     proven = {
         it for outcome in outcomes if outcome.is_judged for it in filter(None, map(Pair.parse, outcome.pairs))
     }
@@ -167,7 +170,10 @@ def _enter_failover(account: Account, outcomes: Sequence[Outcome]) -> None:
 
 
 def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
-    """Enter the runs. Unknown ones prevent a pass unless more have passed under faults; one that broke always does."""
+    """Record the runs in the account.
+
+    Runs with an unknown verdict prevent a pass, unless more runs have passed under faults. A broken run always does.
+    """
     calm = space.options.nemeses == (NO_FAULT,)
     passed = sum(it.ending == "yes" and (calm or it.faults > 0) for it in outcomes)
     unknown = sum(it.ending == "unknown" and not it.doubted for it in outcomes)

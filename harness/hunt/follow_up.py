@@ -94,7 +94,7 @@ def steps_of(plan: Plan, attempt: Attempt) -> Schedule | None:
 
 
 def folded(failure: Failure, attempt: Attempt) -> Failure:
-    """Return a failure with the faults of its run once, however often the run has repeated them."""
+    """Return the failure with only the first repetition of its run's faults."""
     if attempt.times == 1 or not attempt.schedule:
         return failure
     size = stride(step["number"] for step in attempt.schedule)
@@ -217,7 +217,10 @@ def _halving(words: Sequence[str]) -> Iterator[list[str]]:
 
 
 def _off_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
-    """Return the plain fault that does a crash point's harm at any moment. early: what it does before, if anything"""
+    """Return a plain fault that does the same as a crash-point fault, but at no particular disk call.
+
+    early: imitate what the fault does before it reaches the point, if it does anything
+    """
     inject, heal = fault
     given = inject.options
     if "point" not in given or not given.get("harm"):

@@ -254,7 +254,7 @@ class Space:
         return all(any(it <= worked for worked in self._worked) for it in alone)
 
     def _parts(self, mix: Mix) -> frozenset[str]:
-        """Return the choices that matter before the first fault."""
+        """Return the parts of a mix that matter before the first fault: workloads, node count and faulty disks."""
         disks = (DISKS for fault in mix.nemeses if (fault, mix.nodes) in self._with_disks)
         return frozenset([*mix.workloads, f"nodes={mix.nodes}", *disks])
 
@@ -373,7 +373,7 @@ def _joined(parts: frozenset[str]) -> str:
 
 
 def _names(word: str) -> set[str]:
-    """Return the names by which a word is left out: its own, and those of the faults that it includes."""
+    """Return the names that leave out a workload or fault: its own, and those of the faults that it includes."""
     if word not in NEMESES:
         return {word, name_of(word)}
     needs = NEMESES[word].needs
