@@ -71,6 +71,8 @@ class Explorer:
         self._absent: set[str] = set()
         # For second faults: the run of each fault that has passed.
         self._passed: dict[Point, list[Message]] = {}
+        # When this search must leave the rest of a time limit to others.
+        self._share_until_s = math.inf
 
     def explore(self, selection: Selection) -> None:
         """Fill in the result."""
@@ -154,6 +156,9 @@ class Explorer:
                     if made and made.trial.outcome is Outcome.FAIL and not made.doubt:
                         self._progress.suspect(made.trial)
                     unsettled.append((point, made))
+            elif time.monotonic() >= self._share_until_s and self._result.trials:
+                point, reason = waiting.popleft(), "its share of the time limit was used up"
+                self._result.account.leave_out(PAIRS if point.then else FAULTS, point, reason)
             elif time.monotonic() >= until_s:
                 reason = f"budget_s={self._budget_s:g} was used up"
                 self._result.account.leave_out(PAIRS, waiting.popleft(), reason)

@@ -38,7 +38,7 @@ class Limits:
     def has_time_limit(self) -> bool:
         return self._time_limit_s is not None
 
-    def share_s(self, parts: int) -> float:
+    def share_s(self, parts: float) -> float:
         """Return an equal part of the time that is left."""
         return (self._until_s - time.monotonic()) / parts
 

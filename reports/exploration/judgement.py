@@ -161,7 +161,7 @@ def headline(result: Judgement) -> str:
         reasons.append(result.recording_problem)
     if not result.finished:
         reasons.append("the exploration was interrupted")
-    return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps'}"
+    return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps{_untried(result)}'}"
 
 
 def _untried(result: Judgement) -> str:

@@ -174,7 +174,7 @@ class _Session:
             raise PlanError(
                 f"{name}: no such request was recorded; there are: {', '.join(chooser.names) or 'none'}"
             )
-        return cases
+        return [replace(it, is_named=bool(self._names)) for it in cases]
 
     def _listen(self, app: App) -> dict[str, list[socket.socket]]:
         """Return the recorder's sockets. In a Compose file, it takes over the published ports."""

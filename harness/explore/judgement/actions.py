@@ -54,12 +54,14 @@ class Case:
     start:    the snapshot of the stores that each trial starts from. None: the state after `prepare`
     sessions: the tables that are known to hold sessions, whatever their names
     if_shared: whether the race is run only if earlier cases have shown that its actions change a common table
+    is_named: whether the user has chosen it from a recording
     """
 
     actions: tuple[Action, ...]
     start: Any = None
     sessions: frozenset[str] = frozenset()
     if_shared: bool = False
+    is_named: bool = False
 
     @property
     def name(self) -> str:

@@ -204,9 +204,8 @@ class _Search:
             cases = cases(runner.bench.app, runner.bench.stores, result.account)
         runner.cases = [it for it in in_turn(cases, self.limits) if len(it.actions) in sizes]
         for case in runner.cases:
-            result.account.add(
-                CASES, case.name, effect=Effect.INCOMPLETE if result.is_recorded else Effect.UNKNOWN
-            )
+            is_extra = result.is_recorded and len(case.actions) > 1 and not case.is_named
+            result.account.add(CASES, case.name, effect=Effect.INCOMPLETE if is_extra else Effect.UNKNOWN)
         try:
             with closing(self.jobs):
                 self.jobs.start(job_count if any(len(it.actions) == 1 for it in runner.cases) else 1)
@@ -234,6 +233,16 @@ class _Search:
         )
         return case.if_shared and not set.intersection(*tables)
 
+    def _share_s(self, *, is_race: bool) -> float:
+        """Return the current case's part of the time that is left, so that it does not use up that of later ones."""
+        cases = self.runner.cases
+        left = [it for it in cases[self.runner.place :] if not self._is_needless(it)]
+        if is_race:
+            return self.limits.share_s(len(left))
+        races, actions = sum(len(it.actions) > 1 for it in left), sum(len(it.actions) == 1 for it in cases)
+        # However many races there are, the faults keep three quarters of the time.
+        return self.limits.share_s(len(left) - races + min(races, actions) / 3)
+
     def _explore(self, case: Case) -> None:
         runner, whole, is_race = self.runner, self.result, len(case.actions) > 1
         entry = CaseResult(case.name, [it.name for it in case.actions])
@@ -254,18 +263,16 @@ class _Search:
                     progress.say(f"{case.name} writes {said}")
                     whole.account.leave_out(BLIND_SPOTS, case.name, f"it writes {said}")
                 entry.changes = expected.changes
+                share_s = self._share_s(is_race=is_race)
                 try:
                     if is_race:
                         runner.scenario.order = ""
                         no_faults = Selection([], "", "", 1, "", in_orders=True)
-                        # The first races must not use up the time of all later cases.
-                        left = sum(not self._is_needless(it) for it in runner.cases[runner.place :])
-                        share_s = self.limits.share_s(left)
                         races = RaceSearch(runner, runner.scenario, result, progress, self.budget_s, share_s)
                         races.explore(no_faults)
                     else:
                         faults = FaultSearch(
-                            runner, self.jobs, result, progress, self.pairs_s, self.is_thinned
+                            runner, self.jobs, result, progress, self.pairs_s, self.is_thinned, share_s
                         )
                         faults.explore(self.selection)
                 finally:

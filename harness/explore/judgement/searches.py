@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Callable, Collection, Sequence
 
 from crosswind.harness.explore.attempt import Attempt
@@ -82,8 +83,10 @@ class FaultSearch(Explorer):
         progress: Progress,
         pairs_s: float | None,
         is_thinned: bool,
+        share_s: float,
     ) -> None:
         super().__init__(runner, result, progress, pairs_s)
+        self._share_until_s = time.monotonic() + share_s
         self._cases, self._jobs, self._is_thinned = runner, jobs, is_thinned
 
     def explore(self, selection: Selection) -> None:

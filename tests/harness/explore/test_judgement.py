@@ -11,7 +11,7 @@ import crosswind
 from crosswind import Rules, Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.explore.judgement.api import explore_cases
-from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.explore.stopping import Limits, Stopped
 
 pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
 ENV = {"DB": "{db}", "BANK": "{bank}", "HOST": "{listen.host}", "PORT": "{listen.port}"}
@@ -140,11 +140,36 @@ def test_commands_race_each_other_if_they_change_a_common_table():
     assert [it.case for it in result.account if "no common table" in it.reason] == ["heals+sound"]
 
 
-def test_a_race_leaves_later_cases_their_share_of_the_time_limit(monkeypatch):
+def test_each_case_leaves_later_ones_their_share_of_the_time_limit(monkeypatch):
     assert Limits(False, 600).share_s(3) <= 200 < Limits(False, None).share_s(3)
     asked = []
-    monkeypatch.setattr(Limits, "share_s", lambda _, parts: asked.append(parts) or 0)
-    cases = [Case((posting("heals"),) * 2), Case((posting("swallows"),))]
-    result = explore_cases(ROLES, cases, Rules(), "lose-request", title="t", command=lambda it: it.name)
-    assert asked == [2] and [it.rule for it in result.findings] == ["acknowledged"]
-    assert any(it.is_gap and it.reason == "its share of the time limit was used up" for it in result.account)
+    monkeypatch.setattr(
+        Limits, "share_s", lambda _, parts: asked.append(parts) or (parts < 2 < 2 * parts) * 600
+    )
+    cases = [Case((posting("heals"),) * 2), Case((posting("heals"),)), Case((posting("swallows"),))]
+    result = explore_cases(
+        ROLES, cases, Rules(), "lose-request", title="t", command=lambda it: it.name, time_limit_s=600
+    )
+    assert asked == pytest.approx([2 + 1 / 3, 1 + 1 / 3, 1])
+    assert [it.rule for it in result.findings] == ["acknowledged"]
+    cut = [
+        it for it in result.account if it.is_gap and it.reason == "its share of the time limit was used up"
+    ]
+    assert {it.case.partition(":")[0] for it in cut} == {"heals", "heals+heals"}
+    assert result.cases[0].trials == 1
+
+
+@pytest.mark.parametrize(("size", "is_named", "code"), [(1, False, 2), (2, True, 2), (2, False, 0)])
+def test_a_request_or_a_named_race_that_the_time_limit_leaves_untried_is_unknown(
+    size, is_named, code, monkeypatch
+):
+    def check(limits, result):
+        if len(result.cases) > 1:
+            raise Stopped("the time is up")
+
+    monkeypatch.setattr(Limits, "check", check)
+    cases = [Case((posting("sound"),)), Case((posting("heals"),) * size, is_named=is_named)]
+    result = explore_cases(
+        ROLES, lambda *_: cases, Rules(), "lose-request", title="t", command=lambda it: it.name
+    )
+    assert result.exit_code == code and not result.complete
