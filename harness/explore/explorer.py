@@ -45,7 +45,10 @@ _AT_A_TIMER = (
 
 
 class Explorer:
-    """budget_s: for how long second faults are tried. None: not at all. jobs: how many clusters run trials"""
+    """The search that tries each fault at each exchange.
+
+    budget_s: for how long second faults are tried; None: not at all. jobs: how many clusters run trials
+    """
 
     def __init__(
         self,
@@ -75,7 +78,7 @@ class Explorer:
         self._share_until_s = math.inf
 
     def explore(self, selection: Selection) -> None:
-        """Fill in the result."""
+        """Run the selected trials, and record them in the result."""
         result = self._result
         try:
             with closing(self._jobs):
@@ -138,7 +141,7 @@ class Explorer:
     def _try_all(
         self, planned: Sequence[Point], in_order: Sequence[Point], until_s: float = math.inf
     ) -> None:
-        """Try the points. Jobs make first attempts; what needs a second one gets it here, once they all rest."""
+        """Try the points. Jobs make the first attempts. Second attempts run in this process, once all jobs are idle."""
         self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
         self._progress.total += len(planned)
         jobs, waiting, unsettled = self._jobs, deque(in_order), deque[tuple[Point, Attempt | None]]()
@@ -222,7 +225,10 @@ class Explorer:
         return self._run(point)
 
     def _run(self, point: Point, made: Attempt | None = None) -> Attempt:
-        """Run a trial, unless a job has. A call that it has ended counts only if it goes on without faults."""
+        """Run a trial, unless a job already has.
+
+        A call that vanished after the fault counts only if it keeps occurring on a cluster without faults.
+        """
         made = made or attempt(self._runner, point, self._regular)
         if doubted := {*made.trial.vanished} - self._lasting:
             self._lasting |= self._runner.lasting(doubted)
@@ -243,7 +249,7 @@ class Explorer:
             self._passed[point] = made.faulted
 
     def _excuse_timers(self) -> None:
-        """Enter the faults that hit a timer after the checks. The checks of the next run judge them too."""
+        """Record the faults that hit a timer's exchange only after the checks. The next run's checks judge them too."""
         passed = {it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point}
         checked = {_aim(point) for point, is_late in passed.items() if not is_late}
         for point in (it for it, is_late in passed.items() if is_late):
