@@ -1,4 +1,4 @@
-"""Tells an error inside Crosswind from an error of the user's code, the system or the machine."""
+"""Distinguishes bugs in Crosswind from errors caused by the user's code, the system or the machine."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def is_internal(error: BaseException) -> bool:
 
 @contextmanager
 def internal_errors_named() -> Iterator[None]:
-    """Raise InternalError in place of an error of the block that is Crosswind's own."""
+    """Raise InternalError in place of any error in the `with` block that is a bug in Crosswind itself."""
     __tracebackhide__ = True
     try:
         yield

@@ -12,7 +12,10 @@ from crosswind.reports.secrets import hide
 
 
 def current_test() -> str:
-    """Return the id of the running test. A secret would make it unusable, so then its parameters are left out."""
+    """Return the pytest id of the running test.
+
+    If the id contains a secret, omit the test's parameters, since pytest would not find an id with a masked secret.
+    """
     test = SESSION["test"]
     if hide(test) == test:
         return test

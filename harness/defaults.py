@@ -37,7 +37,10 @@ def flag(name: str) -> str:
 
 
 def variable(name: str) -> str:
-    """Return the environment variable of an option. CROSSWIND_SSH is the command that reaches a machine."""
+    """Return the name of the environment variable that sets an option.
+
+    The option `ssh` does not use CROSSWIND_SSH, since that variable holds the command that connects to a machine.
+    """
     return "CROSSWIND_MACHINES" if name == "ssh" else f"CROSSWIND_{name.upper().replace('-', '_')}"
 
 

@@ -28,7 +28,7 @@ SAVED_WITHIN_S = 60.0
 
 
 def call(function: Callable[[], T]) -> T:
-    """Return what a copy of the function returns among the hosts, or raise what it raises."""
+    """Call a copy of the function in a process on the clients' host. Return its result, or raise its exception."""
     __tracebackhide__ = True
     files = {name: file for name, module in [*sys.modules.items()] if (file := _file_of(module))}
     with TemporaryFile() as request, TemporaryFile() as answer, TemporaryFile() as report:

@@ -91,7 +91,7 @@ class Clients(Protocol):
     blocking: bool = False
 
     def in_processes(self, count: int) -> AbstractAsyncContextManager[None]:
-        """Run the clients that are made within the block in so many other processes; 0: in this one."""
+        """Run the clients created in the `with` block in `count` separate processes, or in this process if it is 0."""
         return nullcontext()
 
     def cpu_s(self) -> float:

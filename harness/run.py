@@ -138,7 +138,10 @@ def _once(
     from crosswind.harness import on_hosts
 
     def without_plan() -> dict[str, Any]:
-        """Leave the plan behind, since its objects may hold connections after the run."""
+        """Run the plan, and return all fields of the result except the plan.
+
+        The plan's objects may still hold connections after the run, so they cannot be sent to another process.
+        """
         __tracebackhide__ = True
         result = run()
         return {field.name: getattr(result, field.name) for field in fields(result) if field.name != "plan"}
@@ -218,7 +221,10 @@ def _raise_unless_judged(crash: BaseException, judged: Run, trial: Trial) -> Non
 
 @contextlib.contextmanager
 def _interrupt_deferred(crash: BaseException | None) -> Iterator[None]:
-    """Let a first Ctrl-C act only after the block, so that a run is judged. A second one ends the process."""
+    """Delay the first Ctrl-C until the `with` block ends, so that the run is still judged.
+
+    A second Ctrl-C ends the process at once.
+    """
     __tracebackhide__ = True
     if (
         threading.current_thread() is not threading.main_thread()
@@ -236,8 +242,10 @@ def _interrupt_deferred(crash: BaseException | None) -> Iterator[None]:
 
 
 def _judge(run: _Run, crash: BaseException | None) -> tuple[Run, dict[str, int]]:
-    """Judge what was saved, and report it. Return the run with its verdicts, and its figures. Evidence that
-    cannot be read is never green."""
+    """Judge the saved run and write its report. Return the run with its verdicts, and its statistics.
+
+    A run whose files cannot be read never passes.
+    """
     directory = run.directory
     checks = own_checks(getattr(run.trial.workload, "own", None), run.trial.plan.checks)
     try:
@@ -277,7 +285,7 @@ def cluster_of(plan: Plan, scratch: Path) -> Any:
 
 
 class _Run:
-    """A trial, and what is written of it."""
+    """A run in progress, and the directory in which it is saved."""
 
     def __init__(
         self,
@@ -344,7 +352,7 @@ class _Run:
 
     @contextlib.contextmanager
     def saving(self) -> Iterator[None]:
-        """Keep an error of the block for later, since the verdict comes first."""
+        """Store an error of the `with` block in `unsaved`, so that the run is judged before the error is raised."""
         try:
             yield
         except OSError as error:
@@ -355,7 +363,10 @@ class _Run:
             self.unsaved = self.unsaved or (error if is_deliberate(error) else InternalError.of(error))
 
     def read_back(self, crash: BaseException | None) -> Run:
-        """Return the saved run, and write what the follower has not. Raises RecordError."""
+        """Load the saved run from its directory. Raises RecordError.
+
+        Also write the history's digest and columns, unless the follower process has already written them.
+        """
         path = self.directory.path
         followed = self.follower.finish()
         self.follower.close()
@@ -373,7 +384,10 @@ class _Run:
         return saved
 
     def _command(self) -> str:
-        """Return the command that repeats the run. The seed alone decides neither crash points nor turns."""
+        """Return the command that repeats the run.
+
+        For crash points and back-to-back faults it names the saved schedule, since the seed does not determine them.
+        """
         trial, plan = self.trial, self.trial.plan
         is_adaptive = plan.back_to_back or trial.facts.get("crash_points")
         if is_adaptive and trial.schedule and plan.loadable and plan.schedule is None:

@@ -45,7 +45,7 @@ class Phases(Protocol):
     """What one run of a system does around its load and its faults. The facts are those that checkers need."""
 
     async def begin(self) -> None:
-        """Return when the load can begin."""
+        """Wait until the system is ready for the load."""
 
     async def after_step(self) -> None:
         """Do what an operator does when a fault has begun or ended."""
@@ -70,7 +70,7 @@ class System(Planner, Protocol[C]):
 
     def workload(self, word: str, keys: int | None) -> Workload: ...
     def adapt(self, step: Step, cluster: C) -> Step:
-        """Return a drawn step in the system's own terms."""
+        """Adjust a randomly generated fault step to this system, and return it."""
 
     def candidates(self, cluster: C) -> Sequence[str]:
         """Return the nodes that can lead."""
@@ -179,7 +179,10 @@ class Trial:
     def _draw(
         self, cluster: Cluster, words: Sequence[str], seed: int, length_s: float, fail_over: Sequence[str]
     ) -> Schedule:
-        """Draw faults in the system's own terms, and at its pace. length_s: before the pace"""
+        """Generate a random fault schedule, adapt it to the system, and scale its times by the plan's pace.
+
+        length_s: the length of the schedule before scaling
+        """
         steps = draw(
             words,
             seed,
@@ -193,9 +196,10 @@ class Trial:
         return paced([self._system.adapt(step, cluster) for step in steps], self.plan.pace)
 
     def _turns(self, cluster: Cluster) -> Turns:
-        """Return the faults that take turns. Only one kind begins with the leader.
+        """Return the faults for a run that injects them one after another.
 
-        Otherwise a run with one fault of each kind would never hit all nodes.
+        Only one kind of fault is forced to hit the leader first. If all kinds were, a run with one fault of each
+        kind would never hit all nodes.
         """
 
         def draft(word: str, seed: int, fail_over: bool) -> Schedule:

@@ -26,7 +26,7 @@ class Status(StrEnum):
 
 
 class Effect(StrEnum):
-    """The effect of an entry's untried cases on the result of a search that found no failure."""
+    """How the untried cases of an entry affect the verdict of a search that found no failure."""
 
     # They need no trial: they equal a case that was tried, or do not apply.
     NONE = "none"

@@ -36,7 +36,10 @@ class Loss:
 
 
 def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
-    """Return the time from the last proof of some data to the operation that lacks it; None if no data was lost."""
+    """Return the time span in which an anomaly's data was lost, or None if no data was lost.
+
+    The span runs from the last operation that shows the data to the operation that misses it.
+    """
     calls = calls_named(measured, anomaly) if measured.timed else []
     if anomaly.kind not in _LOST:
         calls = calls[-2:] if anomaly.kind == "stale-read" and _spans_crash(measured, calls[-2:]) else []
@@ -64,7 +67,10 @@ def loss_of(measured: Measured, checker: str, anomaly: Anomaly) -> Loss | None:
 
 
 def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
-    """Return whether these are a write and a read of a user's system, between which a node crashed."""
+    """Return whether the calls are a write and a later read with a node crash between them.
+
+    Only runs of a user-defined system count.
+    """
     if "system" not in measured.history.facts or len(calls) < 2:
         return False
     write, read = (call.invoke for call in calls)

@@ -112,7 +112,7 @@ class Finding:
 
     @property
     def title(self) -> str:
-        """Return the anomaly's message up to its first full stop; of a cycle of transactions, its steps."""
+        """Return the first sentence of the anomaly's message, or the dependencies of a cycle of transactions."""
         steps = self.anomaly.cycle
         if self.anomaly.kind in QUOTING:
             return words.shorten(self.message, _MOST_QUOTED)
@@ -278,7 +278,10 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
 
 
 def _cited(anomaly: Anomaly) -> Anomaly:
-    """Keep only the operations that the message names, if the proof has many more, such as all of a list's appends."""
+    """Return the anomaly with only the operations that its message names.
+
+    This shortens anomalies that list many more operations, such as all appends to a list. Others stay unchanged.
+    """
     named = set(map(int, re.findall(r"#(\d{1,18})", anomaly.message)))
     ops = tuple(op for op in anomaly.ops if op in named)
     return replace(anomaly, ops=ops) if len(ops) >= 2 and len(anomaly.ops) > 3 else anomaly

@@ -20,7 +20,11 @@ _ANOMALIES, _OPS = 3, 4
 
 
 def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
-    """Return the calls of all anomalies and their keys, those around the first anomalies, and the run's two ends."""
+    """Select the operations that the report of a long run lists.
+
+    These are the operations of all anomalies and of their keys, the operations around the first anomalies, and the
+    first and last operations of the run.
+    """
     table = ops.table
     named = set(ops.digest.suspects)
     for anomaly in (anomaly for verdict in verdicts for anomaly in verdict.anomalies):
@@ -42,7 +46,10 @@ def listed_calls(ops: StoredOps, verdicts: Sequence[Verdict]) -> list[Call]:
 
 
 def explained(history: History, verdict: Verdict) -> History:
-    """Return the history; of a long run, only the calls that are listed for this verdict."""
+    """Return the part of the history that a report needs to explain a verdict.
+
+    For a long run, this has only the operations that `listed_calls` selects.
+    """
     if verdict.workload:
         return part_of(history, verdict.workload)
     if not isinstance(history.ops, StoredOps):

@@ -90,7 +90,7 @@ class Measured:
         return bool(self.history.facts.get("own_workload"))
 
     def of(self, workload: str) -> Measured:
-        """Return the part of one of several workloads, on the same time axis; the whole for no workload."""
+        """Return the measurements of one workload, on the whole run's time axis. For "", return the whole run."""
         if not workload:
             return self
         kept: dict[str, Measured] = vars(self).setdefault("_parts", {})
@@ -100,7 +100,7 @@ class Measured:
         return kept[workload]
 
     def describe(self, call: Call, most: int = 200) -> str:
-        """Describe one of the run's operations in at most so many characters."""
+        """Describe one of the run's operations in at most `most` characters."""
         return words.describe_call(call, most, own=self.own_workload)
 
     def at(self, ns: int) -> str:
@@ -246,9 +246,10 @@ def completions(measured: Measured) -> Iterator[tuple[Numbers, Numbers, Numbers]
 
 
 def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, Numbers]:
-    """Return when each completed operation ended, and how long it took; of very many, an even sample.
+    """Return the end times and the latencies of the completed operations. Very many are sampled evenly.
 
-    outcome: only those that ended so"""
+    outcome: include only the operations with this outcome
+    """
     step = 1 + measured.table.functions(outcome).total() // SAMPLE
     ends, took = [_none()], [_none()]
     for ends_ns, took_ns, outcomes in completions(measured):

@@ -89,7 +89,7 @@ def _is_change(event: Event) -> bool:
 
 
 def log_indices(anomaly: Anomaly) -> list[int]:
-    """Return the log indices that an anomaly is about, its message's first."""
+    """Return the log indices that an anomaly refers to. Those that its message names come first."""
     said = re.findall(r"\b(?:ind(?:ex|ices)|entr(?:y|ies)(?: up to)?) (\d{1,15})\b", anomaly.message)
     given = [event.get("index", event.get("from_index")) for event in anomaly.events]
     found = [*map(int, said), *(index for index in given if isinstance(index, int))]
@@ -97,10 +97,10 @@ def log_indices(anomaly: Anomaly) -> list[int]:
 
 
 def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
-    """Return an anomaly's operations and events, those that its message describes first.
+    """Return rows for an anomaly's operations and events. Those that its message describes come first.
 
-    An anomaly inside a node names no operation: then these are the commands at its log indices. One that
-    names neither gets each node's last change of role.
+    An anomaly inside a node lists no operations, so the commands at its log indices are shown instead.
+    If there are neither operations nor events, the rows show each node's last change of role.
     """
     calls = _calls(measured, anomaly)
     events: Iterable[Event] = anomaly.events

@@ -56,7 +56,7 @@ def leaderships(history: History) -> list[Leadership]:
 
 
 def leader_changes(history: History) -> int:
-    """Return how often a node became leader after the first one, or with shards, after the first ones."""
+    """Count the leader changes of a run. The initial leader, or the initial leaders of all shards, do not count."""
     won = leaderships(history)
     return sum(it.time_ns > won[0].time_ns for it in won)
 
@@ -187,7 +187,10 @@ def fault_spans(measured: Measured, node: str) -> list[Span]:
 
 
 def version_spans(measured: Measured, node: str) -> list[tuple[Span, bool]]:
-    """Return the versions that a node ran, each with whether it is the newest. An unproven one has a question mark."""
+    """Return (time span, whether the version is the newest) for each version that a node ran.
+
+    A version gets a question mark if the node was not proven to run it.
+    """
     if not (said := (measured.history.facts.get("versions") or {}).get(node)):
         return []
     changes = [(measured.start_ns, str(said["first"]))]

@@ -203,7 +203,10 @@ def _around_repeat(read: Any) -> str:
 
 
 def _is_of_log(asked: list[Any]) -> bool:
-    """Return whether a value is a list of sends and polls. Two of these must not be mistaken for [key, argument]."""
+    """Return whether an operation's value is a list of sends and polls of a log workload.
+
+    Without this check, a list of two such items would be mistaken for [key, argument].
+    """
     return all(isinstance(micro, list) and micro[:1] in (["send"], ["poll"]) for micro in asked)
 
 

@@ -1,4 +1,7 @@
-"""The orchestrator as a system under test (harness/trial.py): on local processes, in containers, or simulated."""
+"""Adapts the orchestrator to the interface that a run needs (harness/trial.py).
+
+The orchestrator can run as local processes, in containers, or in the simulator.
+"""
 
 from __future__ import annotations
 

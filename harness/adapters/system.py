@@ -1,4 +1,4 @@
-"""A system that a class describes (system/interface.py) as a system under test (harness/trial.py)."""
+"""Adapts a user's system class (system/interface.py) to the interface that a run needs (harness/trial.py)."""
 
 from __future__ import annotations
 
@@ -128,19 +128,19 @@ class Subject(System[Described]):
 
     @cached_property
     def workloads(self) -> list[str]:
-        """Return those of our workloads that its client can carry out."""
+        """Return the built-in workloads for which the system's client has all the methods."""
         return [name for name, kind in WORKLOADS.items() if self.methods >= kind.methods and not kind.needs]
 
     @cached_property
     def nemeses(self) -> list[str]:
-        """Return those of our faults that can be injected."""
+        """Return the built-in faults that can be injected into this system."""
         return self._nemeses_on(HOSTS if wanted(self.description, None) in (HOSTS, AUTO) else None)
 
     def _nemeses_on(self, network: str | None) -> list[str]:
         return supported(backend_of(self.description, network), self.description)
 
     def layout(self, nodes: int) -> Layout:
-        """Return the layout of its nodes. There are `nodes` of them, unless the class names its own."""
+        """Return the layout of the system's nodes. `nodes` is their number, unless the class lists its own nodes."""
         if nodes not in self._layouts:
             with self._refusing():
                 self._layouts[nodes] = self.backend.layout_of(
@@ -251,7 +251,7 @@ class Subject(System[Described]):
             machines.check_machines(plan.ssh, self.description, roles, plan.needs)
 
     def _check_aims(self, plan: Plan) -> None:
-        """Refuse faults of processes, disks and clocks that could hit a server which Crosswind has not started."""
+        """Raise PlanError if a process, disk or clock fault could hit a server that Crosswind did not start."""
         for role, (word, (name, aim)) in itertools.product(
             self.description.external, plan.aimed_faults.items()
         ):
@@ -364,7 +364,10 @@ class Subject(System[Described]):
         return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace)
 
     def mistake(self, crash: BaseException) -> BaseException:
-        """Return the error with a traceback that begins in the user's code. One-line errors have none."""
+        """Return the error with its traceback shortened to begin in the user's code.
+
+        If no user code was involved, an error whose message explains the problem gets no traceback at all.
+        """
         frame = crash.__traceback__
         while frame is not None and not _is_users(frame.tb_frame.f_globals):
             frame = frame.tb_next
@@ -467,7 +470,7 @@ def new_cluster(
 
 
 def _names(system: Description, nodes: int) -> tuple[str, ...]:
-    """Return the names of so many nodes, unless the system names its own."""
+    """Return the node names that the system lists, or else `nodes` default names such as "node-1"."""
     usual = (f"node-{number + 1}" for number in range(max(1, min(nodes, MOST_OF_A_ROLE))))
     return tuple(usual if system.nodes is None else system.nodes)
 
@@ -491,7 +494,7 @@ def check_installed(system: Any) -> None:
 
 
 def misspelled(system: Any) -> list[str]:
-    """Return a warning for each name of a system, its client or its roles that is close to a known one."""
+    """Return a warning for each attribute of a system, its client or its roles that looks like a misspelled name."""
     return Description.of(system).misspelled(CLIENT_METHODS)
 
 

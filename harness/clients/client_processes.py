@@ -66,7 +66,7 @@ class ClientProcesses:
             control.close()
 
     def client(self, nodes: Mapping[str, Node], routes: ClientRoutes, node: Node, _: object) -> _StandIn:
-        """Construct a Client in the next process."""
+        """Construct a Client in one of the client processes, chosen round-robin, and return its local stand-in."""
         number = next(self._turns)
         ours, theirs = socket.socketpair()
         with theirs, contextlib.suppress(OSError):  # the first call tells if the process has ended

@@ -34,7 +34,10 @@ class _NoDelete(Exception):
 async def decide_deletes(
     load: Load, workload: Deleting, methods: frozenset[str], nodes: Sequence[str], deadline_s: float
 ) -> Deletes:
-    """Turn the workload's deletes on if the client has a method that deletes. Return the fact for the run."""
+    """Enable the workload's deletes if the client has a working delete method.
+
+    Return an entry for the run's facts, with the method's name and, if deletes stay off, the reason.
+    """
     method = workload.delete_method
     if method not in methods:
         return {"method": method, "why_not": f"Client has no method {method}"}

@@ -1,4 +1,4 @@
-"""Carries out final reads that go on until they are done, such as polling a log to its end."""
+"""Runs drains: final reads that repeat until no data is left, such as polling a log to its end."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ async def run_drain(
     now_s: Callable[[], float],
     is_refusal: Callable[[Op], bool] = lambda answer: False,
 ) -> Drained:
-    """Run a drain to its end. After a failure it starts over, since its client has been replaced.
+    """Run a drain until it has read everything. After a failure, restart it, since its client has been replaced.
 
     declines:   errors that are ordinary answers
     is_refusal: recognises the refusal of a follower, which need not serve

@@ -1,4 +1,4 @@
-"""Drives the load: logical clients, one operation at a time each, recorded as they go."""
+"""Generates the load. Each logical client runs one operation at a time, and every operation is recorded."""
 
 from __future__ import annotations
 
@@ -98,11 +98,14 @@ class Load:
         return self._clients.blocking and getattr(self.workload, "threaded", False)
 
     def client_processes(self) -> AbstractAsyncContextManager[None]:
-        """Keep the plan's client processes for the length of a block."""
+        """Return a context manager that runs the clients in as many separate processes as the plan asks for."""
         return self._clients.in_processes(self.plan.client_processes)
 
     async def run(self, stop: asyncio.Event, *, measure: bool = False) -> None:
-        """Carry the load out until `stop` is set. measure: leave the rate and its limit in `meter`"""
+        """Run the load until `stop` is set.
+
+        measure: whether to measure the rate and what limits it. The results are then in `meter`
+        """
         stopped = asyncio.ensure_future(stop.wait())
         try:
             async with asyncio.TaskGroup() as group:
@@ -126,7 +129,10 @@ class Load:
         )
 
     async def recover(self, deadline_s: float) -> bool:
-        """Note for each workload whether the system acknowledges a write in time; return whether it does for any."""
+        """Try a write for each workload, and return whether the system acknowledged any of them in time.
+
+        The result for each workload is stored in the attribute `recovered` of its load.
+        """
 
         async def recover(load: Load) -> None:
             load.recovered = await load.command(deadline_s)
@@ -147,7 +153,7 @@ class Load:
                 group.create_task(work)
 
     async def command(self, deadline_s: float, *, ask_twice: bool = False) -> bool:
-        """Have the system acknowledge one drawn write, and return whether it did in time. This shows that it serves."""
+        """Send a random write to check that the system is available. Return whether it was acknowledged in time."""
         writes = [self._draw_write]
         return await self._insist("", writes, deadline_s, ask_twice=ask_twice) == 1
 
@@ -283,7 +289,7 @@ class Load:
                 await client.close()
 
     async def _pause(self, seconds: float) -> None:
-        """Wait so long, or until the load is stopped."""
+        """Sleep for the given seconds, or until the load is stopped."""
         self._recorder.flush()
         if self._threaded:
             await self._thread_sleep(seconds)

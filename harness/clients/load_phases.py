@@ -72,7 +72,7 @@ class AroundLoad:
             load.besides.append(Rereads(load, workload, call, self._cluster).run)
 
     async def catch_up(self) -> None:
-        """Give each node its time to serve each workload again."""
+        """Wait, up to a deadline, until every node serves each recovered workload again."""
         await _all(call.after() for load, call in self._calls.items() if load.recovered)
 
     async def end(self) -> RunFacts:

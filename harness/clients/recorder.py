@@ -81,7 +81,11 @@ class Recorder:
         return self.record(process, kind, f, value, node, error, witness).op()
 
     def nemesis(self, kind: OpType, name: str, value: dict[str, Any], error: str | None = None) -> None:
-        """Record a step of a fault. Faults must be healed on a full disk too, so only clients get that error."""
+        """Record a nemesis operation in the history.
+
+        A failed write does not raise RecordError here, because faults must be healed even if the disk is full.
+        The clients get that error instead.
+        """
         self.acting += 1 if kind == "invoke" else -1
         self.faults += {("invoke", "inject"): 1, ("info", "heal"): -1}.get((kind, value.get("action", "")), 0)
         self.fault_steps += 1

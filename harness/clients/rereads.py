@@ -46,7 +46,10 @@ class Rereads:
             await sleep(POLL_S)
 
     def _sample(self, count: int) -> list[str]:
-        """Return some of the first keys that were written, those that a crash is most likely to lose first."""
+        """Choose keys to read again from the first `count` written keys: the newest, the oldest, and random ones.
+
+        The keys that a crash is most likely to lose come first.
+        """
         places = range(count)
         chosen = [*places[: -NEWEST - 1 : -1], *places[:OLDEST], *self._rng.sample(places, min(DRAWN, count))]
         return [self._workload.keys.written[at] for at in dict.fromkeys(chosen)]

@@ -58,7 +58,10 @@ class RollCall:
 
     @property
     def facts(self) -> dict[str, Any]:
-        """Return what checkers need. ok: how many operations of the history succeeded only for the roll call."""
+        """Return the results of the roll calls for the checkers, such as which nodes are stuck.
+
+        The entry "ok" counts the successful operations that the roll calls added to the history.
+        """
         extra = sum(caller.ok for caller in self._callers)
         return {"nodes": list(self._nodes), "catch_up_s": self._catch_up_s, "stuck": self._stuck, "ok": extra}
 
@@ -67,11 +70,14 @@ class RollCall:
         await self._each(self._learn)
 
     async def after(self) -> None:
-        """Give each node its time to answer as before, and note those that do not."""
+        """Wait for each node to answer as it did before the faults, and record the nodes that miss the deadline."""
         await self._each(self._expect)
 
     async def final_reads(self) -> dict[str, Any]:
-        """Make the final reads at every node that serves; return wanted, answered, and their invocations."""
+        """Make the final reads at every node that serves clients.
+
+        Return how many reads were wanted, how many were answered, and the history indices of their invocations.
+        """
         reads = self._workload.final_reads()
         absent = {*self._stuck, *self._refusing}
         serving = [node for node in self._served if node not in absent and len(self._served) > 1]
@@ -102,7 +108,10 @@ class RollCall:
         }
 
     async def _drains(self, serving: Sequence[str], now_s: Callable[[], float]) -> list[Drained]:
-        """Run the workload's drains, at any node and then at each. Leaves out those that a follower refuses."""
+        """Run the workload's drains, first through any node and then on each serving node.
+
+        The result omits the drains that a follower refused.
+        """
         ended: list[Drained] = []
 
         async def run(node: str | None, drains: Sequence[Drain]) -> None:

@@ -1,8 +1,8 @@
 """Decides whether this machine has room for one more cluster.
 
-A cluster is quiet during some faults and busy after them, so a moment's idle cores are not enough. The CPU time that
-a cluster has lately cost on average, with all else that the machine does, must fit once more, too. So a run that ends
-on a busy machine is not replaced. Nor is one that has met a stall, for a while.
+A cluster uses little CPU during some faults and much after them, so it is not enough that cores are idle right now.
+There must also be room for the recent average CPU time per cluster, which includes all other work on the machine.
+A run that ends on a busy machine is therefore not replaced. A run that met a stall is not replaced for a while.
 """
 
 from __future__ import annotations

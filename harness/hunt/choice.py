@@ -133,7 +133,10 @@ class Chooser:
         self._pair_chooser.count(mix)
 
     def learn(self, outcome: Outcome) -> None:
-        """Steer away from the cause of a failure, since it would mask other bugs, and from faults without effect."""
+        """Update the weights of later choices from the outcome of a run.
+
+        Later runs avoid the cause of a failure, since it would mask other bugs. They also avoid faults without effect.
+        """
         mix, failure = outcome.attempt.mix, outcome.failure
         is_drawn = (
             mix in self._running and outcome.attempt.purpose == "search" and not outcome.attempt.rechecks
@@ -155,7 +158,10 @@ class Chooser:
             self._clear_bystanders()
 
     def _clear_bystanders(self) -> None:
-        """Forget each failure that a failure with fewer faults explains, so that its other faults are drawn again."""
+        """Forget each failure that also occurred with only some of its faults.
+
+        The remaining faults were not the cause, so later runs may choose them again.
+        """
         names = {name for name, _, _ in self._failed}
         for key in [*self._failed]:
             name, workload, _ = key
@@ -188,7 +194,10 @@ class Chooser:
             self._led[lead] -= 1
 
     def choose(self, number: int, most_s: float) -> Mix | None:
-        """Return the mix of this run, with at most so many seconds of load and quiet; None if there is none."""
+        """Choose the workloads, faults and nodes of run `number`. Return None if no run is possible.
+
+        most_s: the limit for the run's load and its quiet time together
+        """
         space, rng = self._space, Random(f"{self._space.options.seed}/hunt/{number}")
         possible = [(fault, nodes) for fault, nodes in space.alone if self._workloads([fault], nodes)]
         calm = [nodes for fault, nodes in possible if fault == NO_FAULT]
@@ -213,9 +222,10 @@ class Chooser:
         return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
 
     def _restarts(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
-        """Return the one run that restarts a single node again and again, if it is due: after the first faults.
+        """Return a run that repeatedly restarts a one-node cluster, or None if that run is not needed now.
 
-        No replica hides what that node loses or brings back. It gets no shape, so deleted keys are left alone.
+        A hunt makes this run once, after it has tried its first faults. With one node, no replica can hide data that
+        a restart loses or brings back. The run uses the default load options, so deleted keys are left alone.
         """
         fault = next((it for it in (Kill.name, Stop.name) if (it, 1) in possible), None)
         if fault is None or self._led[fault, 1] or self._harms[fault] in self._masking or most_s < SHORTEST_S:
@@ -235,9 +245,10 @@ class Chooser:
         )
 
     def _sorts(self, possible: Sequence[tuple[str, int]], most_s: float) -> list[str]:
-        """Return the sorts of run, the most urgent first.
+        """Return the types of run ("broad", "pairs", "deep") that may start next, the most urgent first.
 
-        While faults are untried, broad runs and runs of pairs alternate, and a deep run goes beside two of them.
+        While some faults are untried, broad runs and runs of pairs alternate. One deep run goes in parallel with
+        every two of those runs.
         """
         begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
         begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
@@ -262,13 +273,16 @@ class Chooser:
         return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
 
     def _owed(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return the (fault, nodes) of the named faults that are due."""
+        """Return (fault, node count) for each fault that the user named and that still has to be tried."""
         return [
             it for it in possible if it[0] != NO_FAULT and self._space.is_asked(it[0]) and self._is_due(it[0])
         ]
 
     def _owed_alone(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return the named faults whose own run is due. A broad run would leave them out, or put them last."""
+        """Return (fault, node count) for each untried fault that the user named and that needs a separate run now.
+
+        A run that mixes many faults would omit these faults, or inject them last.
+        """
         mixable, owed = {fault for fault, _ in self._mixable(possible)}, self._owed(possible)
         lasting = [it for it in owed if does_of(it[0]).opt_in]
         # One broad run tries many named faults, so it goes before those that have a known finding.
@@ -281,18 +295,22 @@ class Chooser:
         return [it for it in mixable if kinds[it[1]] > 1]
 
     def _nodes(self, rng: Random, sort: str, counts: Iterable[int]) -> int:
-        """Return a named node count that has had no run, or else the one that this sort of run has had least."""
+        """Choose the node count for a run.
+
+        Prefer a count that the user named and no run has used. Otherwise prefer the count that runs of this type
+        have used least.
+        """
         scores = {it: (ONE_NODE**2 if it == 1 else 1) / (1 + self._runs[sort, it]) for it in counts}
         owed = {*self._space.options.nodes} - {nodes for _, nodes in +self._runs}
         return _best(rng, {it: score for it, score in scores.items() if it in owed} or scores)
 
     def _room_s(self, nodes: int, most_s: float) -> float:
-        """Return the most seconds of load for a run whose faults take turns."""
+        """Return the longest load, in seconds, allowed for a run that injects its faults one after another."""
         slow_s = min(3 * self._share_s, max(5 * self._turn_s(nodes), self._worthwhile_s))
         return min(most_s, max(min(3 * USUAL_S, 1.4 * self._share_s), slow_s))
 
     def _length_of_turns_s(self, round_s: float, room_s: float) -> float:
-        """Return the seconds of load for three rounds of turns, if there is room."""
+        """Return the seconds of load needed to inject each fault three times, limited by the available time."""
         return max(CALM_S, math.floor(10 * min(room_s, max(USUAL_S, self._worthwhile_s, 3 * round_s))) / 10)
 
     def _pairs_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
@@ -340,7 +358,7 @@ class Chooser:
         )
 
     def _broad_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
-        """Return a run of faults that take turns, or None if no two faults can share one."""
+        """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
         mixable = self._mixable(possible)
         due = [nodes for fault, nodes in mixable if self._is_due(fault)]
         if self._keys_are_due(most_s) and most_s < (1 - KEYS_WAIT) * self._space.options.time_s:
@@ -357,7 +375,10 @@ class Chooser:
         favoured = dear[:1] if self._has_calibrated or not self._runs["broad", nodes] else []
 
         def score(fault: str) -> tuple[bool, bool, int, bool, float]:
-            """Draw a place in the order. Weights matter most in the first runs, so that later ones differ by seed."""
+            """Return a partly random sort key that decides how early a fault is chosen.
+
+            The fault's weight matters most in the first runs. Later, the seed has more influence on the order.
+            """
             weight = self._fault_weight(fault, nodes) / max(1, costs[fault]) / (1 + self._uses[fault])
             is_due, drawn = (
                 self._is_due(fault),
@@ -413,7 +434,10 @@ class Chooser:
         )
 
     def _depth_score(self, fault: str, nodes: int) -> float:
-        """Return how much a deep run of this fault promises. A turn in a broad run is a small part of one."""
+        """Score how promising a run with only this fault is. Earlier such runs lower the score.
+
+        Injections in runs that mix many faults count much less, since they test the fault only briefly.
+        """
         at_points = _family(fault) == CRASH_POINT
         factor = 1 if nodes > 1 else ONE_NODE_AT_POINTS if at_points else ONE_NODE
         kin = sum(runs for (it, _), runs in self._led.items() if _family(it) == _family(fault))
@@ -421,7 +445,10 @@ class Chooser:
         return factor * self._fault_weight(fault, nodes) / (1 + tries)
 
     def _shaped(self, rng: Random, mix: Mix, most_s: float) -> Mix:
-        """Give a run the first shape of load that is due and fits it. If there is none, draw shapes at random."""
+        """Return the mix with a variation of its load: many keys, a hot key, large values or a quiet time.
+
+        Use the first variation that still has to be tried and fits the run. If there is none, choose at random.
+        """
         keyed = {it: n for it, n in self._workloads(mix.nemeses, mix.nodes).items() if has_keys(it)}
         takes_keys = keyed and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
         # A fault's first turn is for the workloads that suit it.
@@ -449,7 +476,10 @@ class Chooser:
         return shaped.without(*(it for it in fitting if it not in kept))
 
     def _keys_are_due(self, most_s: float) -> bool:
-        """Return whether a run with many keys is due. Writing and reading them takes as long as its load."""
+        """Return whether the hunt should start a run with many keys now.
+
+        Such a run needs extra time, since writing and reading the keys takes as long as the load itself.
+        """
         is_due = self._is_due(MANY_KEYS) or self._runs.total() >= MANY_KEYS_EVERY * (
             1 + self._uses[MANY_KEYS]
         )
@@ -463,19 +493,25 @@ class Chooser:
 
     @property
     def _owes_faults(self) -> bool:
-        """Return whether a fault that the user named has had no effect yet. It goes before slow shapes of load."""
+        """Return whether a fault that the user named has not taken effect yet.
+
+        Such a fault has priority over slow variations of the load, such as many keys or a quiet time.
+        """
         named = [it for it in self._space.faults if it != NO_FAULT and self._space.is_asked(it)]
         return any(it not in self._tried and self._misses(it) < ASKED_TRIES for it in named)
 
     def _is_due(self, word: str) -> bool:
-        """Return whether a workload, fault or shape is untried, is not running now, and has not missed too often."""
+        """Return whether a workload, fault or load variation still has to be tried.
+
+        That is so if it is untried, no current run has it, and earlier runs have not failed too often to try it.
+        """
         is_running = any(word in (*it.workloads, *_singles(it), *it.shapes) for it in self._running)
         return word not in self._tried and not is_running and self._misses(word) < ASKED_TRIES
 
     def _misses(self, word: str) -> int:
-        """Count the runs that should have tried a workload, fault or shape, but did not.
+        """Count the runs that should have tried a workload, fault or load variation, but did not.
 
-        A run does not count if another of its parts may have spoiled it.
+        A run does not count if one of its other workloads or faults may have been the reason.
         """
         spoiled = min(self._spoiled[word], MOST_KINDS.bit_length() - 1)
         return self._uses[word] - spoiled + self._in_vain[_family(word)]
@@ -490,14 +526,14 @@ class Chooser:
         return LOAD_PER_OVERHEAD * statistics.median_low(self._overheads_s or [0.0])
 
     def _turn_s(self, nodes: int) -> float:
-        """Return how long the turn of a plain outage usually takes."""
+        """Return how many seconds one simple outage usually takes in a run that injects faults back to back."""
         return statistics.median([TURN_S[0] + TURN_S[1] * self._space.system.pace, *self._turns_s[nodes]])
 
     def _cost_s(self, fault: str, nodes: int) -> float:
         return self._turn_s(nodes) * self._cost(fault, nodes)
 
     def _cost(self, fault: str, nodes: int) -> float:
-        """Return how long a fault's turn takes, relative to the turn of a plain outage."""
+        """Return how long one injection of a fault takes, as a multiple of the time for a simple outage."""
         needs = self._space.needs.get((fault, nodes))  # a resumed hunt may have other options
         if needs is None or is_own(fault):
             return 1.0
@@ -541,7 +577,10 @@ class Chooser:
         most: int = MOST_WORKLOADS,
         first: Sequence[str] = (),
     ) -> str:
-        """Return a run's workloads, joined by "+": `first`, the best one for its faults, and those that are due."""
+        """Choose the workloads of a run, and return their names joined by "+".
+
+        Prefer the workloads in `first`, the best workload for the faults, and those that still have to be tried.
+        """
         space, scores = self._space, self._workloads(faults, nodes)
         best, least = _best(rng, scores), FAILED_WORKLOAD * 2 * max(scores.values())
 
@@ -568,7 +607,10 @@ class Chooser:
     def _group(
         self, ranked: Sequence[str], most: int, fits: Callable[[Sequence[str], str], bool]
     ) -> list[str]:
-        """Return the best-ranked names that fit into one run. Each spoiled run halves the group size for its names."""
+        """Return the best-ranked workloads or faults that fit into one run.
+
+        Each earlier run with one of these names that gave no usable result halves the allowed size of the group.
+        """
         first, *others = ranked
         group = [first]
         for other in others:

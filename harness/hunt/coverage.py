@@ -120,7 +120,7 @@ def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) ->
 
 
 def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
-    """Enter each workload with each fault and node count, of those that the hunt draws from."""
+    """Record in the coverage account how many combinations of workload, fault and node count were tried."""
     tried = {
         (workload, (fault, it.attempt.mix.nodes))
         for it in outcomes
@@ -140,7 +140,7 @@ def _enter_combinations(account: Account, space: Space, outcomes: Sequence[Outco
 
 
 def _enter_deletes(account: Account, outcomes: Sequence[Outcome]) -> None:
-    """Enter the deletes of each workload that has run and can delete."""
+    """Record in the coverage account whether deletes were tested, for each workload that ran and supports them."""
     runs = [(it, workload, why) for it in outcomes for workload, why in it.deletes.items()]
     tried = {workload for it, workload, why in runs if it.is_judged and not why}
     for _, workload, why in runs:

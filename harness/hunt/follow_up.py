@@ -48,9 +48,9 @@ Smaller = tuple[Mix, Sequence[Fault]]
 def follow_up(
     options: Options, case: Case, number: int, others: Sequence[Case] = (), most_s: float = REPEAT_S
 ) -> Attempt | None:
-    """Return a case's next run: a repeat or a smaller one. None: it is done.
+    """Return the next run that repeats or shrinks a failure, or None if no more runs are needed.
 
-    others: the hunt's other cases. most_s: the faults are repeated only within this time
+    others: the hunt's other failures. most_s: the faults are repeated only within this time
     """
     mix, failure = case.smallest.attempt.mix, case.failure
     plan = plan_of(options, mix)
@@ -94,7 +94,7 @@ def steps_of(plan: Plan, attempt: Attempt) -> Schedule | None:
 
 
 def folded(failure: Failure, attempt: Attempt) -> Failure:
-    """Return the failure with only the first repetition of its run's faults."""
+    """Return the failure with its schedule cut to the first repetition, if the run repeated its faults."""
     if attempt.times == 1 or not attempt.schedule:
         return failure
     size = stride(step["number"] for step in attempt.schedule)
@@ -146,7 +146,7 @@ def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
 
 
 def _packed(faults: Sequence[Fault]) -> list[Fault]:
-    """Move faults that take turns closer together. Each still waits until the system serves."""
+    """Shorten the gaps between back-to-back faults. Each fault still waits until the system serves clients."""
     packed: list[Fault] = []
     early_s = 0.0
     for inject, heal in faults:
@@ -166,7 +166,10 @@ def _conditions(attempt: Attempt) -> set[object]:
 def _smaller(
     plan: Plan, mix: Mix, faults: Sequence[Fault], case: Case, others: Sequence[Case], included: Sequence[str]
 ) -> Iterator[Smaller]:
-    """Yield smaller runs. Those that decide the name come first: fewer kinds of fault, and no crash point."""
+    """Yield simpler versions of a failing run, each as (mix, faults).
+
+    Versions with fewer kinds of fault or without the crash point come first, since they decide the finding's name.
+    """
     failure = case.failure
     likeliest = [fault for fault in faults if fault[0].number == failure.blamed]
     kinds = [*dict.fromkeys(inject.word for inject, _ in (*likeliest, *reversed(faults)))]
@@ -208,7 +211,10 @@ def _smaller(
 
 
 def _halving(words: Sequence[str]) -> Iterator[list[str]]:
-    """Yield the words without each half, then without each quarter, and so on. The first words stay longest."""
+    """Yield copies of the list with one half removed, then with one quarter removed, and so on.
+
+    For each size, parts are removed from the end first, so the first items are kept longest.
+    """
     size = len(words) // 2
     while size:
         for end in range(len(words), 0, -size):

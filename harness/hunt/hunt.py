@@ -1,4 +1,7 @@
-"""A hunt as a search (search/loop.py): it shares its time between new runs and its findings, and saves each result."""
+"""Runs a hunt in the loop of search/loop.py, and saves each result.
+
+The hunt divides its time between new runs and runs that repeat or shrink its findings.
+"""
 
 from __future__ import annotations
 
@@ -88,7 +91,10 @@ class Hunt:
 
     @property
     def has_started(self) -> bool:
-        """Return whether the system has served, or has failed in a way that no wrong description explains."""
+        """Return whether the system has served requests, or has failed in a way that counts as a finding.
+
+        A failure does not count if a mistake in the description of the system could explain it.
+        """
         failed = [it for it in self.outcomes if it.failure]
         never_up = all(it.reached == "start" for it in self.outcomes) and all(it.why for it in failed)
         return self._space.has_worked or (bool(failed) and not never_up)
@@ -210,7 +216,10 @@ class Hunt:
 
     @property
     def _overhead_s(self) -> float:
-        """Return the 80th percentile of how much longer than planned runs take. A run that is cut short is wasted."""
+        """Return how many seconds longer than planned a run takes, as the 80th percentile of the runs so far.
+
+        The estimate is high on purpose, since a run that the hunt's time limit interrupts is wasted.
+        """
         overheads_s = self._overheads_s
         return overheads_s[len(overheads_s) * 4 // 5]
 
@@ -256,7 +265,10 @@ class Hunt:
         return Attempt(number, mix)
 
     def _doubt(self, outcome: Outcome) -> None:
-        """Set a failure aside if the machine or another cluster may have caused it, unless it was seen before."""
+        """Change a failure to "unknown" if a stall of the machine or another cluster may have caused it.
+
+        A failure is kept if the hunt has already found the same symptom.
+        """
         attempt, failure = outcome.attempt, outcome.failure
         is_crowded, by_stall, outcome.doubted = attempt.number in self._crowded, outcome.doubted, False
         seen = [it.name.symptom for it in self.findings]
@@ -278,7 +290,10 @@ class Hunt:
             self._capacity.most, self._notes = 1, [DISTURBED]
 
     def _recheck(self) -> Attempt | None:
-        """Return the run that repeats the first doubted one alone, if there is time for it."""
+        """Return a run that repeats a failure which the machine may have caused, or None if none fits the time left.
+
+        The earliest such failure goes first. Its repetition runs while no other cluster does.
+        """
         attempts = [*self.running.values(), *(it.attempt for it in self.outcomes if it.ending != "cut")]
         rechecked = {it.rechecks for it in attempts}
         for outcome in () if self._has_found else self.outcomes:
@@ -344,7 +359,10 @@ def _is_urgent(case: Case) -> bool:
 
 
 def _priority(case: Case) -> tuple[bool, int, int]:
-    """Return the sort key of a finding. Those with few faults go first: they shrink soonest, and then cover others."""
+    """Return the sort key that decides which finding is repeated or shrunk next.
+
+    Findings with few faults go first. They shrink fastest, and may then turn out to explain other findings.
+    """
     return not _is_urgent(case), len(case.failure.name.faults), len(case.follow_ups)
 
 
@@ -353,7 +371,10 @@ def _is_drawn(attempt: Attempt) -> bool:
 
 
 def _planned_s(mix: Mix) -> float:
-    """Return how long a run is without its start and its end. Many keys are written first, and read at last."""
+    """Return the planned length of a run in seconds, without the cluster's start and stop.
+
+    A run with many keys counts its load twice, since the keys are written before the load and read after it.
+    """
     return mix.time_limit_s * (2 if MANY_KEYS in mix.shapes else 1) + mix.quiet_s
 
 

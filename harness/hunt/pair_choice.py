@@ -26,7 +26,7 @@ class PairChooser:
 
     @property
     def has_asked_due(self) -> bool:
-        """Return whether a pair that --nemesis names has had no turn."""
+        """Return whether a pair of faults that --nemesis names has not been tried yet."""
         tried = [Pair.parse(word) for word in +self._tries]
         return any(not any(it and _is_way_of(it, asked) for it in tried) for asked in self._space.asked_pairs)
 
@@ -34,18 +34,22 @@ class PairChooser:
         self._tries.update(mix.turns)
 
     def learn(self, outcome: Outcome) -> None:
-        """Uncount the pairs that a run had no time for. If it began none, count all, so that others get a turn."""
+        """Mark the pairs of faults that a run had no time to start as untried again.
+
+        If the run started no pair at all, its pairs still count as tried, so that later runs choose other pairs.
+        """
         if begun := {*outcome.pairs, *outcome.unproven_pairs}:
             self._tries.subtract({*outcome.attempt.mix.turns} - begun)
 
     def in_order(
         self, rng: Random, pairs: Sequence[Pair], nodes: int, weights: Mapping[str, float]
     ) -> Iterator[Pair]:
-        """Yield each two faults in one of their ways, as if each were tried as soon as it is yielded.
+        """Yield one variant of each pair of faults, least tried first. A yielded pair counts as tried for the order.
 
-        The seed decides among equals, by the weights of the halves. While a crash or a cut of the same node is untried
-        during some class of fault, two pairs of three are such. After a crash the node must recover under the fault,
-        which it never does in everyday use. After a cut it must notice, under the fault, that it no longer leads.
+        Ties are broken at random, weighted by the two faults. Two of every three pairs crash or partition a node
+        while another fault is active on it, as long as some class of fault lacks such a test.
+        After a crash, the node must recover under the other fault, which never happens in everyday use.
+        After a partition, it must notice under the other fault that it is no longer the leader.
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
         does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}

@@ -43,7 +43,10 @@ _BY_SIGNAL = 128
 
 
 def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda outcome: None) -> Answer:
-    """Make the job's run below the scratch directory. tell: gets the outcome before the evidence is packed"""
+    """Carry out the job's run in the scratch directory, and return its result.
+
+    tell: is called with the outcome before the run's files are archived
+    """
     os.chdir(job.sources.place(scratch / "sources"))
     attempt, runs = job.attempt, scratch / "runs"
     gave_up = threading.Event()
@@ -100,7 +103,10 @@ def _expect_operations(runs: Path, gave_up: threading.Event) -> None:
 
 
 def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Outcome:
-    """Return what a run has shown. crash, error: what ended it early, in words and as it was raised"""
+    """Summarize a finished run as an `Outcome`.
+
+    crash, error: the message and the exception of the error that ended the run early, if any
+    """
     attempt, facts = job.attempt, run.history.facts
     measured, findings = findings_of(run)
     outcome = Outcome(attempt, run.validity.value, reached="rehearsal" if run.history.ops else "start")

@@ -59,7 +59,7 @@ def has_keys(workload: str) -> bool:
 
 
 def fitted(mix: Mix) -> Mix:
-    """Return a mix without the shapes that none of its workloads or faults can take."""
+    """Return the mix without the load options, such as large values, that do not apply to its workloads or faults."""
     unfit = [shape for shape, field in SHAPE_FIELDS.items() if not applies(field, mix.workloads)]
     return mix.without(*unfit, *[LONG_FAULTS] * (mix.nemeses == CALM))
 
@@ -123,7 +123,7 @@ class Space:
 
     @cached_property
     def pairs(self) -> dict[int, list[Pair]]:
-        """Return {nodes: each pair of faults that may be tried, once for each of its ways}."""
+        """Return {node count: every variant of every pair of faults that the hunt may try}."""
         return {nodes: self._pairs_on(nodes) for nodes in self.nodes}
 
     def _pairs_on(self, nodes: int) -> list[Pair]:
@@ -163,7 +163,7 @@ class Space:
         return f"not named in {flag}"
 
     def why_needless(self, word: str) -> str:
-        """Return why a hunt misses nothing without this workload, fault or shape; "" if it does miss something."""
+        """Return why skipping a workload, fault or load variation is no gap in coverage, or "" if it is a gap."""
         if self.is_asked(word):
             return ""
         if word in SHAPE_FIELDS:
@@ -185,7 +185,7 @@ class Space:
 
     @property
     def deleting(self) -> list[str]:
-        """Return the workloads for whose deletes the client has a method."""
+        """Return the workloads that can delete data and whose delete method the client implements."""
         return [
             name
             for name, kind in WORKLOADS.items()
@@ -218,7 +218,11 @@ class Space:
         return self._has_worked(self._parts(mix))
 
     def learn(self, outcome: Outcome) -> None:
-        """Note what has worked. Of a dropped run, drop the parts that have never worked, or else their combination."""
+        """Record whether a run's combination of workloads, node count and disks reached the load.
+
+        If the run could not start, exclude the parts that have never worked from later runs. If each part has worked
+        before, exclude only their combination.
+        """
         mix = outcome.attempt.mix
         parts = self._parts(mix)
         fails_early = outcome.failure is not None and outcome.reached != "load" and not self.is_proven(mix)
@@ -236,7 +240,10 @@ class Space:
         self._blame()
 
     def _blame(self) -> None:
-        """Derive the dropped parts from all runs so far, since a later run may clear a part of an earlier one."""
+        """Recompute which workloads, node counts and disk settings are excluded, from all runs so far.
+
+        A later run may show that a part which was blamed for an earlier failure does work.
+        """
         for dropped in self._dropped:
             del self.left_out[_joined(dropped)]
         blamed = {
@@ -259,7 +266,7 @@ class Space:
         return frozenset([*mix.workloads, f"nodes={mix.nodes}", *disks])
 
     def _own(self, kind: Kind) -> list[str]:
-        """Return the words of the workloads or faults that the system's file defines."""
+        """Return a "FILE:NAME" reference for each workload or fault that is defined in the system's file."""
         file = self.options.system.partition(":")[0]
         module = sys.modules.get(f"crosswind_system_{name_of(file)}") if is_own(file) else None
         if module is None:
@@ -347,7 +354,10 @@ class Space:
         return usable
 
     def _add_fault(self, fault: str) -> None:
-        """Add a fault for each node count that it fits. If it cannot hit every role, aim it at each that it can."""
+        """Add a fault to the choices, for each node count that supports it.
+
+        If the fault cannot hit all roles, add a targeted fault, such as "kill:api", for each role that it can hit.
+        """
         before, refusals = len(self.alone), dict[str, PlanError]()
         for nodes in self.nodes:
             roles = () if is_own(fault) else dict.fromkeys(self.system.layout(nodes).roles.values())
@@ -373,7 +383,10 @@ def _joined(parts: frozenset[str]) -> str:
 
 
 def _names(word: str) -> set[str]:
-    """Return the names that leave out a workload or fault: its own, and those of the faults that it includes."""
+    """Return the names by which a user can exclude a workload or fault.
+
+    These are its own name and the names of the faults that it includes.
+    """
     if word not in NEMESES:
         return {word, name_of(word)}
     needs = NEMESES[word].needs

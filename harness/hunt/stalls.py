@@ -55,7 +55,7 @@ def set_aside(outcome: Outcome, cause: str) -> None:
 
 
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
-    """Return the run that repeats a doubted one."""
+    """Return a run that repeats one whose failure the machine may have caused."""
     was = doubted.attempt
     if doubted.suspect is None or not doubted.suspect.schedule:
         return Attempt(number, was.mix, schedule=was.schedule, rechecks=was.number, times=was.times)

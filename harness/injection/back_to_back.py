@@ -160,10 +160,10 @@ class BackToBack(Injector):
         return "time"
 
     async def _take_turns(self, turns: Turns) -> str:
-        """Give each kind its turn, round after round, until one no longer fits into the time. Return why they ended.
+        """Inject each kind of fault once per round, until a fault no longer fits into the time. Return why it stopped.
 
-        A kind without proof gets a second, longer turn at the end of the first round. One that twice in a row finds
-        no node to hit, such as an upgrade that is complete, gets no more.
+        A kind that had no proven effect is injected again, for longer, at the end of the first round. A kind that
+        finds no node to hit twice in a row, such as an upgrade that is complete, is not injected again.
         """
         for number, words in enumerate(turns.rounds()):
             is_first, skipped = number == 0, False
@@ -206,11 +206,11 @@ class BackToBack(Injector):
         return [replace(half, inject=step) for half, step in zip(halves, steps, strict=True)]
 
     def _is_own(self, word: str) -> bool:
-        """Return whether a fault is user-defined. When such a fault has had its effect is not known."""
+        """Return whether a fault is user-defined. The harness cannot tell when such a fault has taken effect."""
         return self._aimed[word].name not in NEMESES
 
     def _expected_s(self, word: str) -> float:
-        """Estimate how long a turn takes."""
+        """Estimate how many seconds it takes to inject, hold and heal a fault or a pair of faults."""
         if pair := Pair.parse(word):
             return self._took_s.get(word, self._expected_s(pair.first) + self._expected_s(pair.second))
         needs = self._nemesis(self._aimed[word].name).needs
@@ -251,7 +251,7 @@ class BackToBack(Injector):
         self._served_before = self._recorder.counts["ok"]
 
     async def _take_pair(self, one: Turn, two: Turn, follows: Follows, approach_s: float) -> None:
-        """Inject the second half within the first, or right after its heal."""
+        """Inject a pair of faults. The second begins while the first is active, or right after it is healed."""
         among = aimed_at(self._cluster, one.inject.aim)
         shared = [it for it in aimed_at(self._cluster, two.inject.aim) if it in among]
         node, leads = await self._choose(one.inject, shared if follows.on == SAME and shared else among)
@@ -267,7 +267,7 @@ class BackToBack(Injector):
                 await follow()
 
     async def _choose(self, step: Step, among: Sequence[str]) -> tuple[str, bool]:
-        """Return the node for a half of a pair, and whether it leads."""
+        """Choose the target node for one fault of a pair. Return the node and whether it is a leader."""
         leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
         fitting = [it for it in among if (it in leaders) == wants_leader(step)] or among
         node = Random(repr(sorted(step.options.items()))).choice(fitting)
@@ -302,9 +302,9 @@ class BackToBack(Injector):
             await asyncio.gather(self._serves(self._failover_s + SLACK_S), asyncio.sleep(SLACK_S))
 
     async def _is_done_or_hindered(self, second: asyncio.Task[None]) -> None:
-        """Wait for a second half, unless it waits for the end of the first.
+        """Wait until the second fault of a pair has ended, or until the first fault seems to block it.
 
-        A node that starts while it is cut off may never get ready, and must not be blamed for that.
+        For example, a node that restarts during a partition may never become ready. That is not the node's failure.
         """
         heal_s = self._failover_s + SLACK_S if self._away else 2 * self._patience_s
         limits_s = {"inject": self._patience_s, "heal": heal_s}
@@ -375,7 +375,7 @@ class BackToBack(Injector):
             self._acting = None
 
     def _note(self, inject: Step, lasts_s: float) -> Step:
-        """Enter a fault in the schedule, and return its heal."""
+        """Add a fault's inject and heal steps to the recorded schedule, and return the heal step."""
         heal = replace(inject, at_s=round(inject.at_s + max(lasts_s, _SHORTEST_S), 3), action="heal", when="")
         self._happened[inject.number] = [inject, heal]
         return heal
@@ -408,7 +408,10 @@ class BackToBack(Injector):
 
 
 def _turns_in(schedule: Sequence[Step]) -> list[list[Turn]]:
-    """Return the faults of a schedule, the halves of a pair together. A half without the other is a single fault."""
+    """Return the faults of a schedule, with the two faults of each pair grouped together.
+
+    A fault whose partner is missing from the schedule counts as a single fault.
+    """
     turns: dict[int, list[Turn]] = {}
     for inject, heal in pairs(schedule):
         least_s = 0.0 if inject.target == SERIES else heal.at_s - inject.at_s

@@ -1,4 +1,4 @@
-"""Carries a schedule out against a cluster, records it, and always heals."""
+"""Injects a schedule's faults into a cluster, records each step, and always heals the faults at the end."""
 
 from __future__ import annotations
 
@@ -166,8 +166,11 @@ class Injector:
                 await self._operate()
 
     async def _adapt(self, steps: Sequence[Step], began: float) -> None:
-        """Play the steps of an adaptive nemesis. A series goes on until its heal. A single step is never left out
-        for lack of time; if it is late, so is all that follows."""
+        """Run the steps of a nemesis that chooses its faults during the run.
+
+        A step that stands for a series of faults keeps injecting until the time of its heal step. A single fault is
+        never skipped for lack of time. If it begins late, all later steps are delayed too.
+        """
         for inject, heal in pairs(steps):
             await self._sleep_until(began + inject.at_s)
             await self._wait_for_state(inject, began)
@@ -187,7 +190,10 @@ class Injector:
                 await self._resolve(inject, heal, began, math.inf)
 
     async def _resolve(self, step: Step, heal: Step, began: float, until_s: float) -> None:
-        """Inject and heal one adaptive fault, and note how it happened. heal: its own, or that of its series"""
+        """Inject and heal one fault of an adaptive nemesis, and record the steps as they really happened.
+
+        heal: the scheduled heal step of this fault, or of the series that the fault belongs to
+        """
         nemesis = self._adaptive[step.nemesis]
         async with self._turn:
             while any(map(self._hits_processes, self._open.values())):
@@ -207,7 +213,7 @@ class Injector:
                 await self._after_step()
 
     async def _gets_turn(self, step: Step) -> bool:
-        """Let a timed fault of processes wait for the end of an adaptive one; return whether it may still begin."""
+        """Delay a scheduled process fault until no adaptive fault is active. Return whether it may still begin."""
         if not (self._adaptive and self._hits_processes(step)):
             return True
         async with self._turn:
@@ -217,7 +223,7 @@ class Injector:
         return not self._is_over and await serving(lambda: self._recorder.counts["ok"], within_s)
 
     def _hits_processes(self, step: Step) -> bool:
-        """Return whether a fault may end or stop processes, as any of a user's own may."""
+        """Return whether a fault may kill or pause processes. Every user-defined fault is assumed to do so."""
         return step.nemesis not in NEMESES or bool(NEMESES[step.nemesis].needs & _OF_PROCESSES)
 
     async def _operate(self) -> None:

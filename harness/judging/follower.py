@@ -94,7 +94,7 @@ def _listen(path: Path, complete: threading.Event) -> None:
 
 
 def _is_violated(path: Path) -> bool:
-    """Judge the run so far as one that never finished."""
+    """Return whether the history written so far shows a violation. It is judged as an unfinished run."""
     from crosswind.harness.judging.judge import data_verdicts, parts_of
 
     run = load(path)

@@ -88,7 +88,10 @@ def _lost_machines(facts: Mapping[str, Any]) -> str:
 
 
 def _in_doubt(verdict: Verdict) -> Verdict:
-    """Turn a verdict other than yes into unknown, since the run lost a machine. No checker knows of that fault."""
+    """Change any verdict other than yes to unknown, for a run that lost one of its machines.
+
+    The checkers do not know that the machine was lost, so they could blame the system for the consequences.
+    """
     if verdict.valid is Validity.YES:
         return verdict
     summary = f"not counted, since a machine was lost: {verdict.summary}"
@@ -135,7 +138,10 @@ def data_verdicts(run: Run, **options: Any) -> list[Verdict]:
 
 
 def _with_warnings(verdicts: list[Verdict], history: History) -> list[Verdict]:
-    """Add the warnings about the run as a whole to `coverage`. Beside a violation, drop those that doubt a pass."""
+    """Return the verdicts, with the warnings about the whole run added to the `coverage` verdict.
+
+    If the run found a violation, remove the warnings which say that a pass would prove little.
+    """
     outcome = worst(verdicts)
     of_run = [_no_failover(history) if outcome is Validity.YES else "", shortfall(history.facts)]
     of_run += [

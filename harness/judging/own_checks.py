@@ -16,7 +16,11 @@ OwnChecks = list[tuple[str, Callable[[Any], Any]]]
 
 
 def own_checks(workload: Any, words: Sequence[str]) -> OwnChecks:
-    """Return (name, function) of the checks of a user's workload, which may be None, and of these words."""
+    """Return (name, function) for each user-defined check of a run.
+
+    workload: the user's workload, whose `model` and `check` count as checks; may be None
+    words:    references to further checks, which this function loads
+    """
     name, found = type(workload).__name__, OwnChecks()
     if hasattr(workload, "model"):
         found.append((name, lambda history: history.expect(workload.model)))
@@ -29,10 +33,10 @@ def own_checks(workload: Any, words: Sequence[str]) -> OwnChecks:
 
 
 def with_own_verdicts(run: Run, checks: OwnChecks) -> Run:
-    """Return the run with the verdicts of these checks in place of its stored ones.
+    """Run the user's checks, and return the run with their verdicts in place of the stored verdicts.
 
-    A check may rely on the final reads, so a run that ended before them gets none. Where several workloads share a
-    run, it judges each.
+    The checks are skipped if the run ended before its final reads, since a check may rely on those reads.
+    If the run has several workloads, each check judges each workload separately.
     """
     whole = run.history
     parts = {name: part_of(whole, name) for name in workloads_of(whole)} or {"": whole}
@@ -60,7 +64,7 @@ def checked_again(run: Run) -> Run:
 
 
 def expect_loadable(run: Run) -> None:
-    """Raise RecordError for a run that only its test can repeat."""
+    """Raise RecordError if a run can be repeated only by the test that started it."""
     if not run.meta.get("loadable", True):
         raise RecordError(
             f"{run.path}: its test passed objects that no command can make again; repeat the test, with"

@@ -1,4 +1,4 @@
-"""Plans that run on other machines (`--ssh`): refuses what these cannot do, and shares them among clusters."""
+"""Checks plans that run on other machines (`--ssh`), and divides those machines among clusters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ from crosswind.system.description import Description
 
 @dataclass(frozen=True, slots=True)
 class _Survey:
-    """A machine's answers. lacks: {ability: why}. found: those that it has of the names that it was asked"""
+    """What a check of one remote machine has found.
+
+    lacks: {ability that the machine lacks: why}
+    asked: the names that were looked for on the machine. found: those of them that it has
+    """
 
     lacks: Mapping[str, str]
     asked: Collection[str]
@@ -36,7 +40,7 @@ def named(ssh: str) -> list[Machine]:
 
 
 def check_plan(ssh: str, system: Description, nodes: int) -> None:
-    """Raise PlanError for a system that cannot run on so many machines."""
+    """Raise PlanError if the system cannot run on the machines that `ssh` lists."""
     if not system.is_local:
         raise PlanError(f"--ssh={ssh}: only a system with `start` or `roles` can run on machines")
     for role in system.external:
@@ -66,7 +70,7 @@ def check_machines(ssh: str, system: Description, roles: Sequence[str], needs: C
 
 
 def groups(ssh: str, nodes: int, most: int | None = None) -> list[str]:
-    """Split the value of --ssh into as many equal groups of at least so many machines as there can be."""
+    """Split the machines of --ssh into as many equal groups as possible, each with at least `nodes` machines."""
     words = [word.strip() for word in ssh.split(",")]
     count = max(1, min(len(named(ssh)) // nodes, most or len(words)))
     size = len(words) // count

@@ -69,7 +69,10 @@ def machines_of_session() -> str | None:
 
 
 def has_own_host() -> bool:
-    """Return whether this process can make hosts around itself. Workers of pytest-xdist would share them."""
+    """Return whether this process runs in a network namespace of its own, in which it can create hosts.
+
+    A worker of pytest-xdist does not count, since it would share the hosts with the other workers.
+    """
     return is_inside() and "PYTEST_XDIST_WORKER" not in os.environ
 
 
@@ -78,7 +81,10 @@ def can_move_test() -> bool:
 
 
 def move_test() -> None:
-    """End the calling test, if there is one outside the hosts, and have pytest run it again among them."""
+    """End the calling test, and have pytest run it again in the clients' network namespace.
+
+    Do nothing if no test can be moved, or if this process already has such a namespace.
+    """
     __tracebackhide__ = True
     if can_move_test() and not has_own_host():
         MOVE_TEST[-1]()

@@ -145,7 +145,10 @@ class Plan:
         self.subject.check(self)
 
     def _fill_in(self) -> None:
-        """Replace None by the usual values. A value that a copy or a schedule has changed counts as given."""
+        """Replace options that are None with their defaults, and list them in `not_given`.
+
+        An option whose default was later changed, by a copy of the plan or by a schedule, counts as given.
+        """
         missing = [name for name in _USUAL if getattr(self, name) is None]
         for name in missing:
             object.__setattr__(self, name, _USUAL[name])
@@ -249,7 +252,7 @@ class Plan:
 
     @property
     def workloads(self) -> tuple[str, ...]:
-        """The workloads that share the run; usually one."""
+        """Return the workloads of the run. There is usually only one."""
         return shapes.names_in(self.workload)
 
     @property
@@ -273,7 +276,10 @@ class Plan:
 
     @property
     def turn_words(self) -> list[str]:
-        """Return what takes turns, as histories name it: `turns`, or else `fault_words`."""
+        """Return the faults and pairs of faults to inject one after another, under their names in the history.
+
+        They come from `turns` if the plan has pairs, and otherwise from `fault_words`.
+        """
         names = dict(zip(self.nemeses, self.fault_words, strict=True))
         return [
             str(pair.renamed(names)) if (pair := Pair.parse(word)) else names[word]
@@ -361,7 +367,7 @@ class Plan:
 
     @property
     def needs_store(self) -> bool:
-        """Whether the cluster must run an object store."""
+        """Return whether the cluster must run an object store."""
         return "minio" in self.needs
 
     @property
@@ -371,7 +377,10 @@ class Plan:
 
     @property
     def loadable(self) -> bool:
-        """Return whether its words alone give this plan again. Otherwise only the test that made it can."""
+        """Return whether all of the plan's user-defined code can be loaded again by name.
+
+        If not, only the test that made the plan can repeat the run.
+        """
         return all(word.loadable for word in self.references)
 
     @property
@@ -382,7 +391,7 @@ class Plan:
 
     @property
     def command(self) -> str:
-        """The command that repeats this run."""
+        """Return the command that repeats this run."""
         return self.command_with(self.schedule)
 
     def command_with(self, schedule: str | None) -> str:
@@ -455,7 +464,7 @@ class Planner(Protocol):
         """Return the part of a run's id that tells what was tested."""
 
     def supports(self, plan: Plan) -> str:
-        """Say which faults are possible."""
+        """Return a text that says which faults the system supports."""
 
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
@@ -499,7 +508,7 @@ def subject(word: str) -> Planner:
 
 
 def _own_fault(word: str) -> tuple[OwnFault, str]:
-    """Return a user's fault, and its word in a schedule. Raises PlanError."""
+    """Load a user-defined fault. Return it with the name that schedules use for it. Raises PlanError."""
     try:
         own = instance(load(word, FAULT))
         fault = OwnFault(str(getattr(own, "name", name_of(word))), own)
@@ -517,7 +526,10 @@ def _option(field: str) -> str:
 
 
 def _joined(words: Sequence[str]) -> str:
-    """Join the workloads or faults of a run's id. Many would not fit into a line, or into the name of a directory."""
+    """Join the names of workloads or faults with "+" for a run's id.
+
+    A long list is abbreviated, since it would not fit into a line or into the name of a directory.
+    """
     return "+".join(words) if len(words) <= MOST_NAMED else f"{words[0]}+{words[1]}+{len(words) - 2}-more"
 
 

@@ -36,9 +36,10 @@ def pytest_load_initial_conftests(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Give way to the conftest files that were found during collection.
+    """Report a usage error if a flag belongs to a conftest.py that pytest found only during collection.
 
-    pytest refuses their flags on the command line. Crosswind must not take such a flag for its own instead."""
+    Without Crosswind, pytest would reject that flag. Crosswind must not silently treat it as its own flag.
+    """
     sharing.give_way(config._parser)
     theirs = [name for name in config.stash.get(_REWRITTEN, []) if name in FLAGS]
     if not theirs or given(config):
@@ -109,9 +110,10 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
 
 
 def _wants_runs(config: pytest.Config) -> bool:
-    """Whether the command line asks for runs: by a flag, by `-m nemesis`, or by `--lf` after a run failed.
+    """Return whether the command line asks for runs: by a flag, by `-m nemesis`, or by `--lf` after a run failed.
 
-    A project may have a marker of its own with this name; then only flags count."""
+    If the project has its own marker named `nemesis`, only flags count.
+    """
     if given(config):
         return True
     if config.option.markexpr == MARK:

@@ -1,6 +1,7 @@
-"""Runs a test again in a pytest among the hosts as soon as it asks for them, and reports that outcome as its own.
+"""Reruns a test that needs network namespaces ("hosts") in a second pytest process inside them.
 
-There the test has its fixtures and objects in the same process as its clients. Other tests stay where they are.
+The first pytest reports the outcome as its own. In the second process, the test's fixtures and objects are in the same
+process as its clients. Other tests are not moved.
 """
 
 from __future__ import annotations
@@ -113,7 +114,7 @@ class Outside:
 
 
 class Inside:
-    """The hooks of a pytest that runs one test for another, with the same command line."""
+    """The hooks of the second pytest process, which runs one test for the first with the same command line."""
 
     def __init__(self, config: pytest.Config, told: str) -> None:
         file, self._names, folder = json.loads(told)

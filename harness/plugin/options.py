@@ -75,7 +75,7 @@ class Option:
 
     @property
     def dest(self) -> str:
-        """The attribute of pytest's options. No other plugin uses this name."""
+        """Return the attribute name of this option in pytest's parsed options. No other plugin uses this name."""
         return self.ini
 
     @property
@@ -245,7 +245,10 @@ def in_group(heading: str) -> list[Option]:
 
 
 def add_options(parser: pytest.Parser, *, for_help: bool = False) -> None:
-    """Add every flag as --crosswind-NAME. for_help: as --NAME where that is free, since no test will run"""
+    """Add every flag to pytest's parser as --crosswind-NAME.
+
+    for_help: use --NAME instead wherever that name is free. This is safe for --help, since no test will run
+    """
     group = parser.getgroup("crosswind", "Crosswind: runs of a distributed system under faults")
     group.addoption(RUNS_FLAG, action="store_true", help=argparse.SUPPRESS)
     for option in (it for heading in GROUPS for it in in_group(heading)):
@@ -255,7 +258,7 @@ def add_options(parser: pytest.Parser, *, for_help: bool = False) -> None:
 
 
 def given(config: pytest.Config) -> bool:
-    """Whether the command line asks for runs by one of our flags."""
+    """Return whether the command line asks for runs by one of Crosswind's flags."""
     asking = [RUNS_FLAG, *(option.dest for option in OPTIONS if option.asks)]
     return any(config.getoption(name, None) for name in asking)
 

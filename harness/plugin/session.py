@@ -80,7 +80,7 @@ class RunSession:
             config.args = []
 
     def _named(self) -> list[tuple[str, Plan]]:
-        """Return the plans with a name each that is unique in this session."""
+        """Return the plans, each with a name that is unique in this pytest session."""
         seen: Counter[str] = Counter()
         named = []
         for plan in self.plans:
@@ -223,11 +223,16 @@ class RunItem(pytest.Item):
             pytest.fail(failed, pytrace=False)
 
     def add_report_section(self, when: str, key: str, content: str) -> None:
-        """Drop what pytest captured: the run directory has the logs, and the last line is the command."""
+        """Discard the output that pytest captured.
+
+        The logs are in the run directory, and the failure report should end with the command that repeats the run.
+        """
 
     def repr_failure(self, excinfo: Any, style: Any = None) -> Any:
-        """Let pytest's short summary, which has one narrow line for each test, begin with the broken rule or the
-        error in the user's code."""
+        """Return the failure report, with a short message that starts with the broken rule or the user's error.
+
+        pytest's short summary shows only the start of this message, on one narrow line per test.
+        """
         shown: Any = super().repr_failure(excinfo, style)
         if isinstance(excinfo.value, pytest.fail.Exception) and getattr(shown, "reprcrash", None) is not None:
             said = str(excinfo.value)
@@ -281,7 +286,7 @@ class _Terminal:
 
 
 def _terminal(config: pytest.Config) -> TextIO:
-    """Open the stream that pytest writes to. During a test pytest captures stdout, and keeps the original."""
+    """Open the real stdout, which pytest saves while it captures the output of a test."""
     capture = getattr(config.pluginmanager.get_plugin("capturemanager"), "_global_capturing", None)
     aside = getattr(getattr(capture, "out", None), "targetfd_save", None)
     return os.fdopen(os.dup(aside if isinstance(aside, int) else 1), "w", encoding="utf-8", errors="replace")

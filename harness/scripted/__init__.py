@@ -1,4 +1,4 @@
-"""Scripted tests: a running system in the hands of a test, with faults as blocks (docs/scripted-tests.md)."""
+"""Scripted tests, which control a running system and inject faults with `with` blocks (docs/scripted-tests.md)."""
 
 from crosswind.harness.scripted.app import App, start
 from crosswind.harness.scripted.at_exchange import AT_EXCHANGE, Seen

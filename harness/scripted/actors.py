@@ -18,9 +18,10 @@ Function = Callable[[], object]
 
 
 class Actors:
-    """A thread for each place in `together`. It lasts as long as the system, and so do its thread-local connections.
+    """The threads that run the functions of `together`, one for each argument position.
 
-    All async functions share one event loop: that of the caller, or else one that lasts as long, too.
+    The threads live as long as the system runs, and so do their thread-local connections. All async functions share
+    one event loop. It is the caller's loop, or else one that also lives as long as the system.
     """
 
     def __init__(self) -> None:

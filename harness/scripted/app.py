@@ -189,7 +189,7 @@ class App:
 
     @property
     def external(self) -> list[str]:
-        """Return the servers that ran already."""
+        """Return the names of the external servers, which Crosswind did not start."""
         return list(getattr(self._session.cluster, "external", ()))
 
     @property
@@ -241,7 +241,7 @@ class App:
         return self._session.loop.do(seen(self._session, since))
 
     def bypasses(self) -> list[str]:
-        """Return a sentence for each way around the links that nodes were seen to take."""
+        """Return a sentence for each case in which a node's traffic was seen to bypass the proxied links."""
         cluster = self._session.cluster
         around = self._session.loop.do(cluster.bypasses()) if hasattr(cluster, "bypasses") else []
         return [
@@ -250,9 +250,11 @@ class App:
         ]
 
     def strangers(self, *, closely: bool = False) -> list[tuple[str, str]]:
-        """Return (node, address) of the calls to servers that are no role. The first call starts the watch.
+        """Return (node, address) for each connection that a node made to a server outside the system's roles.
 
-        closely: until the next call, look often enough to meet short connections too
+        Connections are watched only from the first call of this method on.
+
+        closely: until the next call, poll often enough to see short connections too
         """
         return self._session.loop.do(traps_of(self._session).strangers(closely=closely))
 
@@ -373,7 +375,7 @@ class App:
         return self.fault("kill", [name, *more] if more else name)
 
     def stopped(self, name: str, *more: str) -> Block:
-        """Do as `killed` does, with SIGTERM."""
+        """Stop nodes with SIGTERM. The end of the block starts them again, and waits until they are ready."""
         return self.fault("stop", [name, *more] if more else name)
 
     def paused(self, name: str, *more: str) -> Block:
@@ -396,10 +398,12 @@ class App:
 def start_early(
     app: App, make_next: Callable[[], App], choose: Callable[[object, Any], list[str]]
 ) -> App | None:
-    """Return the successor of a running system, with some roles starting in the background; or None if none can.
+    """Create the `App` that will replace a running one, and start some of its roles in the background.
 
-    `with` then starts the other roles, or all if this start has failed.
-    choose: returns these roles, from what `start` got and the system that it made of that
+    Return None if no role can start early. Entering the new `App` with `with` starts the other roles, or all roles if
+    the early start has failed.
+
+    choose: returns the roles to start early, given the argument of `start` and the system that was made from it
     """
     if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
         return None

@@ -112,7 +112,7 @@ async def seen(session: Session, since: int) -> list[Seen]:
 
 
 class AtExchange(Block):
-    """A trap that is set for the time of a block."""
+    """A fault that waits in a proxy for a matching exchange while a `with` block runs."""
 
     def __init__(self, session: Session, name: str, aim: Aim, steps: Steps) -> None:
         self._traps, self._aim, self._steps = traps_of(session), aim, steps
@@ -219,7 +219,7 @@ class AtExchange(Block):
         return self._session.loop.do(self._traps.is_silent(self._number))
 
     async def _missed(self) -> str:
-        """Say what was seen instead. The text of `at` is left out, since it may be a secret."""
+        """Describe the traffic that was seen when no exchange matched. Omit the text of `at`, which may be a secret."""
         aim, log = self._aim, await seen(self._session, self._since)
         ours = [each for each in log if (each.source, each.target) in aim.links]
         last = {each.number: each for each in ours or log}  # a reply's label has its request's

@@ -1,4 +1,4 @@
-"""Faults as blocks: they begin with `with` or `async with`, and end with their proof."""
+"""Faults as context managers. `with` or `async with` injects a fault, and the exit checks that it took effect."""
 
 from __future__ import annotations
 

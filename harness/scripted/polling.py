@@ -53,7 +53,7 @@ class Request:
 
     @property
     def is_fruitless(self) -> bool:
-        """Tell whether it only read, or answered as a failed attempt does."""
+        """Tell whether the request only read data, or got an empty answer like that of a failed attempt."""
         facts = self.facts
         frees = facts["label"].startswith(("COMMIT", "ROLLBACK"))
         return bool(facts["harmless"] or (facts["outcome"] in NOTHING and not frees))
@@ -76,7 +76,10 @@ class Request:
 
 
 def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -> Request | None:
-    """Return the attempt that a request repeats after a pause, unless a request has succeeded since."""
+    """Return the earlier request that this request retries after a pause.
+
+    Return None if there is no such request, or if any request has succeeded since then.
+    """
     slept = request.slept
     for earlier in itertools.takewhile(lambda it: it.is_fruitless, reversed(taken)):
         if earlier.actor == request.actor:
@@ -105,7 +108,10 @@ def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool
 
 
 def has_slept(request: Request, taken: Sequence[Request]) -> bool:
-    """Tell whether an actor has just paused. Without that, equal requests mostly come from different lines of code."""
+    """Tell whether the request's actor slept before this request or one of its recent ones.
+
+    Equal requests without a sleep between them usually come from different lines of code, and are not a poll.
+    """
     return any(it.slept for it in (*taken[-2 * _BETWEEN :], request) if it.actor == request.actor)
 
 
@@ -127,7 +133,10 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
 
 
 def _repeats(request: Request, taken: Sequence[Request]) -> int:
-    """Count the like requests in the actor's current turn, for polls that look like writes, such as a script's."""
+    """Count how often the actor has sent a similar request since another actor last took a step.
+
+    This detects polls that look like writes, such as repeated calls of a script.
+    """
     count = 0
     for earlier in reversed(taken):
         if earlier.actor != request.actor:

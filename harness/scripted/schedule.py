@@ -73,7 +73,7 @@ class Choice:
 
     @property
     def is_request(self) -> bool:
-        """Tell whether the step sends a request, and is no start and no arrival of a reply."""
+        """Tell whether the step sends a request, as opposed to starting an actor or delivering a reply."""
         return bool(self.request and self.request.step and self.request.step.label == self.label)
 
     @property
@@ -175,7 +175,7 @@ class Schedule:
         return [it for it in actors if self._next(it) or (it in self._functions and it not in self._started)]
 
     def _next(self, actor: str) -> Request | None:
-        """Return an actor's oldest step that no other is ahead of on its connection."""
+        """Return an actor's oldest held request that is first in line on its connection, or None."""
         heads: dict[int, Request] = {}
         for _, request in sorted(self._open.items()):
             if request.state == "held" or request.is_kept:
@@ -183,7 +183,10 @@ class Schedule:
         return next((it for it in self._open.values() if it.actor == actor and it in heads.values()), None)
 
     def _note_sharing(self) -> None:
-        """Enter an actor whose step is behind another actor's on one connection, where nothing can overtake."""
+        """Record a gap if two actors have requests held on the same connection.
+
+        One request cannot overtake another on a connection, so some orders cannot be tried.
+        """
         first: dict[int, Request] = {}
         for request in (it for _, it in sorted(self._open.items()) if it.state == "held"):
             if first.setdefault(request.facts["connection"], request).actor != request.actor:
@@ -211,7 +214,10 @@ class Schedule:
         return polls
 
     def _retries(self, actor: str) -> Request | None:
-        """Return an actor's next step if that is a poll which may end by itself, unlike a worker's poll for a job."""
+        """Return an actor's next request if it belongs to a retry loop that may give up, or else None.
+
+        A worker's poll for a job does not count, since it never gives up.
+        """
         request = self._next(actor)
         return request if request and request.kind not in self._job_polls and self._polls(actor) else None
 
@@ -281,7 +287,7 @@ class Schedule:
         return step
 
     def _exhaust(self, choice: Choice) -> None:
-        """Let an actor go on for as long as it polls, since it may give up."""
+        """Let an actor keep polling until it stops or reaches a limit, to see whether it gives up."""
         until_s = time.monotonic() + POLLING_S
         choice.polls.append(choice.label)
         # In a long loop, only some requests look like polls. The others are known since they came before.
@@ -356,7 +362,7 @@ class Schedule:
         self._trace.idle.add((request.facts["source"], request.facts["label"]))
 
     def _settle(self, numbers: Sequence[int] = (), wait_s: float = 0.0) -> None:
-        """Release a step, and wait until each actor has its next, waits in a server, or has ended."""
+        """Release the given requests, and wait until each actor has a new request, waits in a server, or has ended."""
         self._rest(numbers, wait_s=wait_s)
         began_s = time.monotonic()
         while not self.is_stopped:
@@ -483,7 +489,10 @@ class Schedule:
         )
 
     def _note(self, request: Request, waiting: list[Request]) -> None:
-        """Enter what the gate has told about a request. waiting: those that had no reply until now"""
+        """Update the trace with the state that the proxy has reported for a request.
+
+        waiting: the requests that had no reply before this report
+        """
         facts = request.facts
         if facts["doubt"]:
             self._doubt(f"{self._label(request)} of {request.actor} is a guess: {facts['doubt']}")
@@ -499,7 +508,7 @@ class Schedule:
         step.outcome = "deadlock" if facts["deadlock"] else self._stage.hide(facts["outcome"])
 
     def _note_deadlock(self) -> None:
-        """Enter a deadlock, unless the actor that the server aborted has made such a statement again, with success."""
+        """Record a deadlock in the trace, unless the aborted actor later retried the statement successfully."""
         if self._victim:
             victim, waits = self._victim
             later = itertools.dropwhile(lambda it: it is not victim, self._taken)
@@ -512,9 +521,9 @@ class Schedule:
 
 
 def _precedence(facts: Facts) -> tuple[bool, bool, str, str]:
-    """Return the place of a request among those that came at once. The order of arrival would not repeat.
+    """Return the sort key for requests that arrived at the same time, since their arrival order is not reproducible.
 
-    A message without a reply was sent before a request for which its caller waits.
+    A message that needs no reply sorts first: its caller must have sent it before a request that blocks the caller.
     """
     waits = not facts["one_way"]
     return facts["source"] != CLIENT, waits, facts["target"], facts["label"] * waits

@@ -117,7 +117,7 @@ class Session:
         return evidence
 
     async def recover(self) -> None:
-        """Do the operator's work after a fault has begun or ended."""
+        """Run the system's recovery step, which does what an operator would do after a fault begins or ends."""
         if isinstance(self.cluster, Described):
             await self.cluster.recover(lambda: in_force(self.cluster).silenced)
 

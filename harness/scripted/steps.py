@@ -111,7 +111,7 @@ class Steps:
         return [replace(self._step(nemesis, options, aimed=True), aim=aim) for aim in aims]
 
     def _step(self, nemesis: Nemesis, given: Mapping[str, Any], *, aimed: bool) -> Step:
-        """Draw a step, and put in what the script has chosen."""
+        """Generate a random inject step for a nemesis, and override its options with those that the test gave."""
         cluster, given = self._cluster, dict(given)
         mode = given.pop("mode", next((it for option, it in _IMPLIED.items() if option in given), None))
         for option in given.keys() - nemesis.options.keys():

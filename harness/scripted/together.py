@@ -37,7 +37,10 @@ class Together:
         return Actors()
 
     def _goes_on(self, place: int) -> bool:
-        """Tell whether an actor will go on by itself. A supervisor in a container cannot see that it computes."""
+        """Tell whether an actor will continue without help, because it is sleeping or computing.
+
+        Computing is checked only for clusters in containers, whose supervisor cannot see the test's threads.
+        """
         is_unwatched = isinstance(self.session.cluster, StackCluster)
         return self.actors.is_in_sleep(place) or (is_unwatched and self.actors.computes(place))
 
@@ -140,9 +143,10 @@ class InOrder(Block):
         return ""
 
     async def _note_late_work(self) -> None:
-        """Enter the roles that seemed idle, and went on after `together` had returned.
+        """Record in the trace each role that seemed idle, but sent more requests after `together` had returned.
 
-        What a service does while it has a call is not late, since the scenario's checks may have made that call.
+        Requests that a service sends while it handles a call do not count, since the scenario's own checks may have
+        made that call.
         """
         calls: dict[int, str] = {}
         for it in [] if self._freed_at is None else await self._traps.log(self._freed_at):

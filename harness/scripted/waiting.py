@@ -108,7 +108,10 @@ class Waiting:
         raise failure from error
 
     def _is_delayed(self, session: Session) -> bool:
-        """Tell whether a late reply holds the work up. A caller of many threads may only seem to have given up."""
+        """Tell whether a reply that the fault `late-reply` holds back is delaying the work.
+
+        The reply counts as long as it is held, since a caller with many threads may only seem to have given up.
+        """
         if self._stays or not session.holding:
             return bool(session.delaying)
         return session.loop.do(session.holds_a_reply())

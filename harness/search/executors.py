@@ -42,7 +42,7 @@ def pool(jobs: int) -> ProcessPoolExecutor:
 
 @contextmanager
 def processes(jobs: int) -> Iterator[tuple[Executor, int]]:
-    """Yield a pool of so many processes; for one job, this process itself."""
+    """Yield a pool of `jobs` processes. For a single job, yield an executor that runs tasks in this process."""
     if jobs == 1:
         yield _Here(), 1
         return

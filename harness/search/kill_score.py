@@ -41,7 +41,7 @@ class Score:
 
     @property
     def killed(self) -> bool:
-        """Whether it was found in 19 of 20 searches, or in all of fewer."""
+        """Return whether the bug was found in at least 19 of 20 searches, or in every search if there were fewer."""
         return bool(self.inside) and sum(s.found for s in self.inside) >= 0.95 * len(self.inside)
 
     @property
@@ -77,7 +77,7 @@ class Effort:
 
 
 def score(mutants: Sequence[Mutant], effort: Effort, jobs: int, show: Callable[[Score], None]) -> list[Score]:
-    """Search for each bug, in so many processes. show: called with each complete score"""
+    """Search for each planted bug, using `jobs` processes. show: is called with each finished score"""
 
     def searches(mutant: Mutant, repeats: int, limit_s: float, inside: bool) -> list[Future[Search]]:
         firsts = range(effort.first, effort.first + repeats * APART, APART)

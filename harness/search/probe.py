@@ -148,7 +148,10 @@ def _abandon(trial: Trial, clock: VirtualClock) -> None:
 
 
 def _of_clients(trial: Trial) -> list[Finding]:
-    """Judge what the clients saw. A fault that is still active excuses a missing recovery only."""
+    """Return the violations that clients could see: a failure to recover, or a history that is not linearizable.
+
+    If a fault is still active, only the check of recovery is skipped.
+    """
     history = History(ops=trial.recorder.ops, facts=trial.facts)
     found = [] if still_harmed(history) else _of_recovery(trial)
     verdict = linearizability(history)
@@ -181,7 +184,7 @@ def _of_recovery(trial: Trial) -> list[Finding]:
 
 
 def _offline(trial: Trial) -> list[str]:
-    """Return the workers that the leader did not take for online when it was last asked."""
+    """Return the workers that were not online in the leader's latest report."""
     states = trial.watch.worker_states if trial.watch is not None else []
     last = states[-1]["workers"] if states else {}
     return [worker for worker in trial.facts["workers"] if last.get(worker) != "online"]

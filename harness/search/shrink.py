@@ -145,7 +145,10 @@ class _Shrinking:
                 pieces = min(2 * pieces, len(faults))
 
     def _plainer(self) -> None:
-        """Tune the simulated cluster like real ones."""
+        """Try to replace the simulator's randomized settings with the defaults, and to remove the workers.
+
+        The defaults match real clusters. A change is kept only if the run still shows the violation.
+        """
         if self._best.tuning is None:
             return
         self._attempt(replace(self._best, tuning=replace(self._best.tuning, knobs=Knobs(), workers=False)))
@@ -194,7 +197,7 @@ class _Shrinking:
 
 
 def sooner(steps: Sequence[Step]) -> Schedule:
-    """Move a schedule forward, so that it begins after LEAD_S at the latest."""
+    """Shift all steps earlier by the same amount, so that the first begins after at most LEAD_S seconds."""
     early_s = max(0.0, steps[0].at_s - LEAD_S) if steps else 0.0
     return tuple(replace(step, at_s=round(step.at_s - early_s, 3)) for step in steps)
 

@@ -108,7 +108,7 @@ class Tally:
 
     @property
     def showed_nothing(self) -> bool:
-        """Whether no run could have shown a violation, or none of one kind of operation succeeded."""
+        """Return whether the sweep proves nothing: every run was vacuous, or one kind of operation never succeeded."""
         return self.vacuous.total() == self.probes or bool(self.never_ok)
 
     @property

@@ -27,7 +27,7 @@ class Case:
 
     @property
     def smallest(self) -> Outcome:
-        """Return the run that shows it with the fewest faults, and then with the fewest other conditions."""
+        """Return the run that shows the failure with the fewest faults and, among those, the simplest options."""
         shown = [it for it in self.follow_ups if it.ending == "no" and self.shows_in(it)]
         return min([self.first, *shown], key=_size)
 
@@ -46,7 +46,7 @@ class Case:
 
     @property
     def is_at_point(self) -> bool:
-        """Return whether its name has a crash point."""
+        """Return whether the failure's name includes a crash point."""
         return bool(self.failure.name.place) and self.failure.name.faults != (NO_FAULT,)
 
     @property
@@ -58,7 +58,7 @@ class Case:
 
 @dataclass
 class Group:
-    """One finding of a hunt: all cases that one name covers. The name is that of the first case."""
+    """One finding of a hunt: all failing runs that match the same name. The first of them gives the name."""
 
     name: Name
     cases: list[Case]

@@ -88,7 +88,7 @@ class Mix(Struct, frozen=True):
 
     @property
     def shapes(self) -> tuple[str, ...]:
-        """Return the ways in which it differs from a plain run."""
+        """Return how the run differs from a default run: many keys, hot key, large values, quiet time, long faults."""
         has = {
             MANY_KEYS: (self.keys or 0) > 1,
             HOT_KEY: self.keys == 1,
@@ -99,7 +99,7 @@ class Mix(Struct, frozen=True):
         return tuple(shape for shape in has if has[shape])
 
     def without(self, *shapes: str) -> Mix:
-        """Return a copy of this mix in which these shapes are reset to those of a plain run."""
+        """Return a copy of this mix in which the given variations, such as a hot key, are reset to their defaults."""
         plain, fields = Mix("", (), 0), [SHAPE_FIELDS[it] for it in shapes if it in self.shapes]
         return structs.replace(self, **{field: getattr(plain, field) for field in fields})
 
@@ -191,12 +191,15 @@ class Outcome(Struct, tag="run", omit_defaults=True):
 
     @property
     def failed_workload(self) -> str:
-        """Return the workload of its failure, or else all that shared the run."""
+        """Return the workload that showed the failure, or else all workloads of the run joined by "+"."""
         return (self.failure and self.failure.workload) or self.attempt.mix.workload
 
     @property
     def is_judged(self) -> bool:
-        """Return whether the run counts as a try. An excluded finding ends a run early, and may mask others."""
+        """Return whether the run passed or failed, and therefore counts towards coverage.
+
+        A run that hit a known finding does not count, since it ended early and may have missed other bugs.
+        """
         return self.ending in ("yes", "no")
 
     @property

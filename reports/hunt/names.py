@@ -98,7 +98,7 @@ def includes(one: str, other: str) -> bool:
 
 
 def workloads_in(word: str) -> tuple[str, ...]:
-    """Return the workloads that share a run, such as "append+set". A user's own one never shares."""
+    """Split a value such as "append+set" into workload names. A user-defined workload runs alone, and is not split."""
     return tuple(word.split("+")) if re.fullmatch(r"[\w+-]+", word) else (word,)
 
 

@@ -75,7 +75,10 @@ class Summary:
 
     @cached_property
     def conclusion(self) -> tuple[Validity, str]:
-        """Return the verdict and its reason. A pass needs a fault that was tried, unless none is wanted."""
+        """Return the hunt's verdict and its reason.
+
+        A hunt passes only if it tried at least one fault, unless the user asked for no faults.
+        """
         account, runs = self.account, count(len(self.outcomes), "run")
         extent = f"{account.count(FAULTS)} and {account.count(WORKLOADS)}"
         validity = account.validity(WORKLOADS if self.options.nemeses == (NO_FAULT,) else FAULTS)
@@ -130,7 +133,10 @@ class Summary:
 
     @cached_property
     def tried(self) -> dict[str, dict[str, Counter[str]]]:
-        """Return {"workloads", "faults", "nodes": {each: the endings of the runs that drew it}}."""
+        """Count the outcomes of the runs for each workload, fault and node count.
+
+        The result is {"workloads", "faults" or "nodes": {name: {outcome: number of runs}}}.
+        """
         tried = {kind: {it: Counter[str]() for it in offered} for kind, offered in self.offered.items()}
         for outcome in self.outcomes:
             mix = outcome.attempt.mix
@@ -206,7 +212,10 @@ def frequency(finding: Group) -> str:
 
 
 def order(finding: Group) -> str:
-    """Say in which order the last pair of a finding came, and whether it needed both halves; "" without a pair."""
+    """Describe the order of the last pair of faults before a finding, and whether both faults were needed.
+
+    Return "" if the finding's schedule has no pair.
+    """
     case = finding.cases[0]
     injects = {step["number"]: step for step in case.failure.schedule if step["action"] == "inject"}
     seconds = [it for it in injects.values() if "follows" in it and it["follows"]["step"] in injects]

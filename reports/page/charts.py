@@ -77,7 +77,10 @@ def charts(measured: Measured, marks: Sequence[Mark], scale: TimeScale) -> tuple
 
 
 def _bands(frame: _Frame, height: float) -> Markup:
-    """Draw every fault as a band. Proven ones are one layer, so that several at a time hide nothing."""
+    """Draw every fault as a shaded band.
+
+    Faults that took effect share one layer, so that overlapping bands do not hide the chart.
+    """
     layers: dict[bool, list[Markup]] = {True: [], False: []}
     for window in frame.measured.faults:
         band = element(
@@ -116,7 +119,7 @@ class LogScale:
         self._height = height
 
     def y(self, value: Any) -> Any:
-        """Return the distance from the top of the plot, of a duration or of an array of them."""
+        """Convert a duration, or an array of durations, to the distance from the top of the plot."""
         return self._height * (1 - (np.log10(np.maximum(value, 1)) - self.low) / (self.high - self.low))
 
     def ticks(self) -> list[tuple[int, bool]]:
@@ -228,7 +231,7 @@ def _steps(
 
 
 def _targets(frame: _Frame, stretches: Sequence[Bin], height: float, say: Callable[[Bin], str]) -> Markup:
-    """Draw an invisible target over each stretch, with its figures as a tooltip."""
+    """Draw an invisible rectangle over each time interval, with the interval's statistics as a tooltip."""
     return join(
         element(
             "rect",

@@ -65,7 +65,10 @@ _Place = tuple[float, float]
 
 
 def _places(count: int, box: tuple[int, int], height: int) -> list[_Place]:
-    """Return the centres of the boxes, clockwise on an ellipse from the left for two and the top for more."""
+    """Return the centres of the boxes, placed clockwise on an ellipse.
+
+    The first box is on the left if there are two boxes, and at the top if there are more.
+    """
     begin = math.pi if count == 2 else -math.pi / 2
     wide, high = WIDTH / 2 - box[0] / 2 - 4, height / 2 - box[1] / 2 - 14
     angles = [begin + 2 * math.pi * at / count for at in range(count)]

@@ -133,8 +133,10 @@ _WORST_FIRST = (Validity.NO, Validity.UNKNOWN, Validity.VACUOUS, Validity.YES)
 
 
 def _scale(measured: Measured) -> TimeScale:
-    """Return the time axis of the whole run. It starts shortly before the load: starting nodes takes long and
-    shows little."""
+    """Return the time axis of the whole run.
+
+    The axis begins shortly before the load, since the start of the nodes takes long and has little to show.
+    """
     load_ns = phases(measured.history).get("load", measured.start_ns)
     begins_ns = max(measured.start_ns, load_ns - measured.duration_ns // 50)
     first_ns = min([begins_ns, *(fault.inject_ns for fault in measured.faults)])
@@ -142,7 +144,10 @@ def _scale(measured: Measured) -> TimeScale:
 
 
 def _span(measured: Measured, finding: Finding, ns: int, before_ns: int) -> tuple[int, int]:
-    """Return the time around a finding's moment. For lost data it includes all the time in which it was lost."""
+    """Return the start and end of the time to show around a finding.
+
+    For lost data, this covers the whole period in which the loss may have happened.
+    """
     loss = finding.loss
     if loss is None:
         return ns - before_ns, ns + AFTER_NS

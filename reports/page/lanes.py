@@ -148,8 +148,10 @@ def mark_lines(scale: TimeScale, marks: Sequence[Mark], bottom: float, top: floa
 
 
 def _phases(measured: Measured, scale: TimeScale, bottom: float) -> Markup:
-    """Draw a dashed line where each phase begins. Its name is in the lowest of three rows with room, or else
-    only in the tooltip."""
+    """Draw a dashed line where each phase of the run begins.
+
+    The phase's name goes into the lowest of three rows that has room. If none has, only the tooltip shows the name.
+    """
     parts, free_from = [], [-1.0, -1.0, -1.0]
     for name, ns in phases(measured.history).items():
         if not scale.overlaps(ns, ns):

@@ -1,4 +1,4 @@
-"""The longest order of an anomaly's operations that fits, and the operation that does not fit after it."""
+"""Finds the longest valid linearization of an anomaly's operations, and the operations that cannot follow it."""
 
 from __future__ import annotations
 
@@ -37,17 +37,21 @@ class Step:
 
 @dataclass(frozen=True, slots=True)
 class Objects:
-    """The objects that a history's operations are about. keyed: whether values are [key, …]; None: as they look"""
+    """Describes the objects that a history's operations act on.
+
+    keyed: whether the operations' values have the form [key, …]. None: infer that from the values
+    """
 
     model: Model
     keyed: bool | None = None
 
 
 def partial_order(measured: Measured, anomaly: Anomaly, objects_of: Objects | None = None) -> list[Step]:
-    """Return an anomaly's operations, and the writes that they read, in the longest order that fits, then
-    those that do not fit; empty if they are not operations of one object.
+    """Return the longest valid linearization of an anomaly's operations, followed by the operations that do not fit.
 
-    objects_of: None for a run of ours, which uses lists and registers with keys
+    The writes whose values these operations read are included. The result is empty unless all act on one object.
+
+    objects_of: None for a Crosswind run, which uses lists and registers with keys
     """
     named = [call for call in measured.calls if call.invoke.index in anomaly.ops]
     calls = (
@@ -120,7 +124,7 @@ def _is_list(call: Call) -> bool:
 
 
 def _longest(model: Model, operations: Sequence[Operation]) -> list[int] | None:
-    """Search in depth for the order that places most operations in real-time order; None if it gives up."""
+    """Return the longest valid linearization, found by depth-first search, or None if the search hits its limit."""
     best: list[int] = []
     seen: set[tuple[int, Any]] = set()
     stack: list[tuple[int, Any, tuple[int, ...]]] = [(0, model.initial, ())]
@@ -169,7 +173,7 @@ def _few(elements: Sequence[Any]) -> str:
 
 
 def _shown(state: Any) -> str:
-    """Show a state; of a long list its end, where it changes."""
+    """Format an object's state. Of a long list, show only the last elements, since appends change the end."""
     if isinstance(state, tuple):
         end = ", ".join(words.compact(element) for element in state[-6:])
         return f"[… {len(state) - 6} more, {end}]" if len(state) > 6 else f"[{end}]"

@@ -166,8 +166,10 @@ def _together(group: Sequence[Event]) -> str:
 
 
 def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
-    """Compare the nodes' logs at an anomaly's moment, around the first entry that differs near its log index;
-    None if it is about no log index."""
+    """Compare the nodes' Raft logs at the time of an anomaly. Return None if the anomaly has no log index.
+
+    The comparison is centred on the first entry near that index on which the nodes differ.
+    """
     indices, nodes = log_indices(anomaly), measured.nodes
     if anomaly.time_ns is None or not indices or not nodes:
         return None

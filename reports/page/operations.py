@@ -66,8 +66,10 @@ def embedded(measured: Measured) -> str:
 
 
 def _planes(values: Numbers) -> bytes:
-    """Return the lowest bytes of all values, then the next ones, and so on: the higher ones are nearly all 0, and
-    compress to nothing. The sign is in the lowest bit."""
+    """Encode integers so that they compress well: first the lowest byte of each, then the next byte, and so on.
+
+    The higher bytes are nearly all 0. The sign is stored in the lowest bit (zigzag encoding).
+    """
     unsigned = np.where(values < 0, -2 * values - 1, 2 * values).astype("<u8")
     return unsigned.view(np.uint8).reshape(-1, 8)[:, :_WIDTH].T.tobytes()
 
@@ -80,9 +82,10 @@ def _differences(values: Any) -> Numbers:
 
 
 def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], list[str | list[str]]]:
-    """Describe each operation: return the position of its text, its number, and the texts.
+    """Describe the operations compactly. Return each one's index into a list of texts, its number, and that list.
 
-    Most writes of a run differ only in their number, so that their text is made once for each object."""
+    Most writes differ only in the number that they write, so all such writes to one object share a text.
+    """
     known: dict[Any, int] = {}
     names: list[str | list[str]] = []
     texts, numbers, number = [], [], 0

@@ -140,7 +140,7 @@ def _terms(measured: Measured) -> Figure | None:
 
 
 def _transactions(run: Run, measured: Measured) -> Figure | None:
-    """Draw what the transactions of the first cycle depend on, or else the first transactions."""
+    """Draw the dependency graph around the first cycle, or around the first transaction if there is no cycle."""
     cycles = [
         anomaly.cycle for verdict in run.verdicts or () for anomaly in verdict.anomalies if anomaly.cycle
     ]
@@ -193,7 +193,7 @@ def _transactions(run: Run, measured: Measured) -> Figure | None:
 
 
 def _nearest(graph: nx.MultiDiGraph, starts: Sequence[int]) -> set[int]:
-    """Return the transactions that are nearest to some, in the graph without directions."""
+    """Return the transactions closest to `starts` in the graph, ignoring the direction of edges."""
     found = dict.fromkeys(starts)
     queue = list(found)
     for node in queue:  # grows while it is read

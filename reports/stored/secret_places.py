@@ -42,7 +42,7 @@ def find(run: Path) -> list[Place]:
 
 
 def recall(run: Path) -> None:
-    """Learn the secrets at the places that a run lists, and those of the environment."""
+    """Register secrets for hiding: those in the environment, and those at the file positions that a run has saved."""
     learn()
     with contextlib.suppress(OSError, ValueError, TypeError):  # a run opens without its list
         known().add(_values(run, json.loads((run / FILE).read_bytes())))

@@ -26,7 +26,7 @@ _LIMITS = {
 
 
 def shortfall(facts: Mapping[str, Any]) -> str:
-    """Return the rate that was reached and its limit; "" if there is nothing to say."""
+    """Describe the rate that the load reached and what limited it. Return "" if the rate needs no warning."""
     try:
         rate = facts["rate"]
         if rate["limit"] is None or (rate["is_default"] and not _is_far_off(rate)):
