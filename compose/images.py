@@ -1,4 +1,4 @@
-"""Builds the images (`make build`), from a base image that is available here."""
+"""Builds the images (`make build`) from a base image that is available on this machine."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def _base_image(chosen: Mapping[str, str]) -> str:
 
 
 def _can_have(image: str) -> bool:
-    """Return whether the image is here, or has now been pulled."""
+    """Pull the image unless it exists locally. Return whether it is available now."""
     if image_exists(image):
         return True
     try:
@@ -92,7 +92,10 @@ def _build_stage(stage: str, name: str, base: str) -> None:
 
 
 def _provide_store(chosen: Mapping[str, str], base: str) -> None:
-    """Pull or build the object store's image, give it the same name in both cases, and say which server it has."""
+    """Pull or build the object store's image, and print which server it contains.
+
+    The image gets the same tag whether it was pulled or built.
+    """
     wanted = chosen.get("MINIO_IMAGE", DEFAULT_STORE)
     name = NAMES["minio"]
     # MinIO's own image would show no objects in that volume; the image that is built here has both servers.

@@ -1,4 +1,4 @@
-"""The server in the container minio: where MinIO comes from without a registry, and which server runs."""
+"""Builds an image with MinIO without a registry, and finds out which server runs in the container `minio`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ _ONCE = ("run", "--rm", "--network=none")
 
 
 def add_minio(base: str) -> tuple[str, str]:
-    """Build an image of `base` and MinIO. Return its id and the server's name. Raises Trouble if none can be had."""
+    """Build an image that adds MinIO to `base`. Return the image's id and a description of the server.
+
+    Raises Trouble if no MinIO program is available that runs in the image.
+    """
     reasons: list[str] = []
     for program in _programs(base, reasons):
         image = _build(base, program)
@@ -34,7 +37,10 @@ def add_minio(base: str) -> tuple[str, str]:
 
 
 def _programs(base: str, reasons: list[str]) -> Iterator[Path]:
-    """Yield this machine's MinIO, then conda-forge's for the image. Appends to `reasons` if that is not available."""
+    """Yield the MinIO programs to try: first this machine's, then conda-forge's build for the image's architecture.
+
+    If conda-forge's build cannot be installed, append the reason to `reasons`.
+    """
     if sys.platform == "linux":
         for found in (shutil.which("minio"), shutil.which("minio", path=ROOT / ".venv" / "bin")):
             if found is not None:
@@ -53,7 +59,10 @@ def _programs(base: str, reasons: list[str]) -> Iterator[Path]:
 
 
 def _build(base: str, program: Path) -> str:
-    """Return the id of an image with the program. It has its own context, so other builds need not send 100 MB."""
+    """Build an image that adds the program to `base`, and return the image's id.
+
+    This build has its own context, so that other builds need not send the 100 MB program to Docker.
+    """
     with TemporaryDirectory() as context:
         shutil.copyfile(program, Path(context, "minio"))
         Path(context, "minio").chmod(0o755)
@@ -71,14 +80,20 @@ def _version(image: str) -> str:
 
 
 def volume_has_seaweedfs(image: str) -> bool:
-    """Return whether the volume of `make sim-up` has data of SeaweedFS. image: any with a shell's commands."""
+    """Return whether the volume of `make sim-up` contains data of SeaweedFS.
+
+    image: any image that has the `test` command
+    """
     return succeeds("volume", "inspect", VOLUME) and succeeds(
         *_ONCE, f"--volume={VOLUME}:/data:ro", "--entrypoint=test", image, "-e", "/data/filerldb2"
     )
 
 
 def serving(port: int, image: str) -> str:
-    """Return which server answers on this port of 127.0.0.1, and why if it is not MinIO. image: the store's."""
+    """Return the name of the server that answers on this port of 127.0.0.1. If it is not MinIO, add the reason.
+
+    image: the object store's image
+    """
     try:
         with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=10)) as connection:
             connection.request("GET", "/")

@@ -62,7 +62,10 @@ class BaseNemesis:
         return {"pick": draw_pick(rng)}
 
     async def heal(self, cluster: Any, step: Step) -> Evidence:
-        """Undo the fault if its inject has left a note in InForce.injected. After an error, the note stays."""
+        """Undo the fault if `inject` has stored its state in InForce.injected.
+
+        If `undo` raises an error, that state stays stored.
+        """
         injected = in_force(cluster).injected
         if step.number not in injected:
             return never_injected()
@@ -71,5 +74,5 @@ class BaseNemesis:
         return evidence
 
     async def undo(self, cluster: Any, step: Step, note: Any, /) -> Evidence:
-        """End the fault that the note describes, and return its final evidence."""
+        """End the fault, and return its final evidence. `note` is the state that `inject` has stored."""
         raise NotImplementedError

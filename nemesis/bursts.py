@@ -56,7 +56,10 @@ def bursts(
 
 
 def choose(rng: Random, weights: Mapping[str, int], count: int, always: Sequence[str] = ()) -> list[str]:
-    """Draw a target for each burst, by weight. From three bursts on, each of `always` is among them."""
+    """Draw a target for each of `count` bursts, by weight.
+
+    If there are at least three bursts, the result includes every target in `always`.
+    """
     chosen = rng.choices(list(weights), list(weights.values()), k=count)
     if count >= 3:
         for target, place in zip(always, rng.sample(range(count), len(always)), strict=True):
@@ -75,7 +78,10 @@ def leader_first(targets: Sequence[str], leader: str = "leader") -> list[str]:
 
 
 def draw_pick(rng: Random) -> float:
-    """Draw a `pick` for nemesis.targets in the range [0, 1). It has three digits, to keep schedules readable."""
+    """Draw the number in [0, 1) with which nemesis.targets chooses among candidate nodes.
+
+    The number has only three digits, to keep schedules readable.
+    """
     return rng.randrange(1000) / 1000
 
 

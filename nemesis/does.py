@@ -56,7 +56,10 @@ UNDECLARED = Does({"unknown"}, restarts=True)
 
 
 def declared(fault: object) -> Does:
-    """Return what a fault does. One that was written for an earlier release, or by a user, need not say it."""
+    """Return the declaration of a fault's effects, or UNDECLARED if the fault has none.
+
+    A fault that was written by a user, or for an earlier release, need not have a declaration.
+    """
     does = getattr(fault, "does", None)
     return does if isinstance(does, Does) else UNDECLARED
 

@@ -1,6 +1,8 @@
-"""Decides whether a fault took effect, or ended: each function takes facts and returns complaints.
+"""Decides whether a fault took effect, or has ended.
 
-No complaint means that the fault is proven."""
+The checks take the facts that a cluster has measured, and return complaints: messages that say what is not proven.
+If there is no complaint, the fault is proven.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,10 @@ MANY_PACKETS = 100
 def conclude(
     nodes: Sequence[str], facts: Facts, complaints: Sequence[str], proof: str, note: str = ""
 ) -> Evidence:
-    """Return evidence that names what is not proven or, if everything is, the proof."""
+    """Return a fault's evidence. The fault took effect if `complaints` is empty.
+
+    The summary lists the complaints, or gives `proof` if there are none.
+    """
     said = [*complaints] or [proof]
     return Evidence(not complaints, tuple(nodes), "; ".join([*said, *([note] if note else [])]), facts)
 
@@ -57,7 +62,10 @@ def count(facts: Facts, link: Link, what: str) -> int:
 
 
 def shown(facts: Facts, links: Sequence[Link]) -> bool:
-    """Return whether the user's commands have proven the fault on all these links, which Crosswind cannot measure."""
+    """Return whether the user's proof commands have confirmed the fault on all these links.
+
+    Such commands are used for links that Crosswind cannot measure itself.
+    """
     return all("proof" in facts.get(name(link), {}) for link in links)
 
 
@@ -67,14 +75,19 @@ def doubted(facts: Facts, links: Sequence[Link]) -> list[str]:
 
 
 def not_slowed(facts: Facts, links: Sequence[Link]) -> list[str]:
-    """Complain if the cluster counts the system's own delayed bytes, and there were none."""
+    """Return a complaint if the cluster reports that no byte of the system's own traffic was delayed.
+
+    Also return the cluster's reasons why the fault may have missed that traffic.
+    """
     idle = all(_fact(facts, name(link), "delayed_bytes") == 0 for link in links)
     return (["no byte of the system was delayed on any link"] if idle else []) + doubted(facts, links)
 
 
 def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]) -> list[str]:
-    """Complain about cut links that held back no byte. A link that may be quiet is excused, unless all
-    links are silent."""
+    """Return a complaint for each cut link that held back no byte.
+
+    The links in `may_be_quiet` are exempt, unless no link at all held back a byte.
+    """
     silent = [link for link in links if count(facts, link, "held_bytes") == 0 and not shown(facts, [link])]
     if len(silent) == len(links):
         return ["no byte was held back on any link", *doubted(facts, links)]
@@ -160,7 +173,7 @@ def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: 
 
 
 def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
-    """Return whether a round trip became shorter by most of the delay when that ended."""
+    """Return whether ending the delay shortened the round trip of at least one link by most of the added delay."""
     grown = {link: _grown_ms(facts, facts, link) for link in links}
     return any(
         ms is not None and -ms >= DELAY_SHARE * _expected_ms(link, links, extra_ms)
@@ -169,7 +182,7 @@ def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
 
 
 def not_harmed(facts: Facts, links: Sequence[Link], what: str, share: float | None) -> list[str]:
-    """Complain if no packet on these links was counted as `what`.
+    """Return a complaint if the fault affected no packet on these links. `what` names the counter, such as "dropped".
 
     If there were many packets, also complain if the count is below half or above twice the expected share.
     With share=None, any share is accepted.

@@ -1,4 +1,4 @@
-"""The faults that are active on a cluster, for their own heal and for other nemeses."""
+"""Tracks the faults that are active on a cluster. A nemesis needs this to heal its own faults and to see the others."""
 
 from __future__ import annotations
 
@@ -41,19 +41,22 @@ class InForce:
         self._silences += [(node, how) for node in nodes]
 
     def hear(self, nodes: Sequence[str], after: Silence) -> None:
-        """Note that these nodes run again after a pause, or after they were down.
+        """Record that these nodes run again. `after` is the state that has ended: "paused" or "down".
 
-        A paused node stays silenced after a restart is noted, and a node that is down stays silenced after a resume.
+        A node in the other state is not changed: a restart does not end a pause, and a resume does not end a downtime.
         """
         for node in nodes:
             if self.silenced.get(node) == after:
                 del self.silenced[node]
 
     def begin_span(self, step: int, nodes: Sequence[str], state: str, from_ns: int | None = None) -> None:
-        """Note that from now on a step provably keeps just these nodes from serving. state: such as "dead"
+        """Start a time span in which a step provably keeps exactly these nodes from serving.
 
-        An operation that succeeds there makes the run vacuous, so the span must end before a node can run again.
-        The injector ends it when the heal begins. `silence` and `hear` come too early and too late for this.
+        If an operation succeeds at one of the nodes during the span, the run is vacuous. So the span must end before a
+        node can run again, and the injector ends it when the heal begins. The calls of `silence` and `hear` cannot mark
+        the span, since `silence` comes too early and `hear` too late.
+
+        state: the state of the nodes, such as "dead"
         """
         self.end_span(step)
         span = {"step": step, "nodes": [*nodes], "state": state, "from_ns": from_ns or self.now_ns()}
@@ -74,9 +77,9 @@ class InForce:
             self.cut.remove(link)
 
     def watch(self, *how: Silence) -> Callable[[], list[str]]:
-        """Return a function that lists the processes that were silenced at any time from now until it is called.
+        """Return a function that lists the processes that were paused or down at any time from now until it is called.
 
-        Only the given ways of silencing count. If none is given, all count.
+        how: the states that count, "paused" or "down". If none is given, both count
         """
         seen = [*self.silenced.items()]
         begun = len(self._silences)

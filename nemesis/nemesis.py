@@ -56,7 +56,7 @@ class Evidence:
 
 
 class Aimed(NamedTuple):
-    """A fault's name, and the role or the node that it is aimed at; "": all nodes."""
+    """A fault's name, and the role or the node that the fault is aimed at. An empty `aim` means all nodes."""
 
     name: str
     aim: str
@@ -142,8 +142,11 @@ class Cluster(Protocol):
     def capabilities(self) -> frozenset[str]: ...
     async def leader(self) -> str | None: ...
     async def still_harmed(self) -> Sequence[str]:
-        """Look at links, processes, disks and clocks, and return the faults that are still active, such as
-        "cp-aws-1 is stopped". Leaves out nodes that do not run, since they may have ended by themselves."""
+        """Inspect links, processes, disks and clocks, and describe each fault that is still active.
+
+        An example is "cp-aws-1 is stopped". Nodes that do not run are left out, since they may have exited on
+        their own.
+        """
 
 
 @runtime_checkable
@@ -151,7 +154,7 @@ class HasSeveralLeaders(Protocol):
     """A cluster in which several nodes may lead at a time, such as one in each role."""
 
     async def leader_among(self, nodes: Sequence[str]) -> str | None:
-        """Return a leader, and one of these nodes if any of them leads or usually does."""
+        """Return a leader. Choose it from `nodes` if one of them is a leader now, or usually is one."""
 
 
 class CanCut(Cluster, Protocol):
@@ -207,7 +210,7 @@ class CanDelay(Cluster, Protocol):
         and "doubt" as of CanCut.cut."""
 
     async def undelay(self, links: Sequence[Link]) -> Facts:
-        """End the delay. The same facts: rtt_before_ms with the delay, rtt_ms without."""
+        """End the delay. Return the same facts as `delay`: rtt_before_ms is with the delay, and rtt_ms without it."""
 
 
 class CanShape(Cluster, Protocol):
@@ -219,7 +222,7 @@ class CanShape(Cluster, Protocol):
         packets had to wait for the rate limit."""
 
     async def unshape(self, links: Sequence[Link], which: Sequence[str]) -> Facts:
-        """End these disturbances. The same facts, counted from `shape` to now. Idempotent."""
+        """End these disturbances. Return the same facts as `shape`, counted since that call. This is idempotent."""
 
 
 class CanReset(Cluster, Protocol):
@@ -284,14 +287,17 @@ class CanHold(Cluster, Protocol):
         """
 
     async def release(self, links: Sequence[Link], kinds: Sequence[str]) -> Facts:
-        """Deliver these messages. The same facts, counted from `hold` to now."""
+        """Deliver the held messages of these types. Return the same facts as `hold`, counted since that call."""
 
 
 class CanTrigger(Cluster, Protocol):
     async def arm(self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool) -> Facts:
-        """From now on, kill a node right after it sends a message of this type (not for pre-votes) or, if that is
-        "save", gives a snapshot its name. Start it again after down_ms. Do this at most `most` times, and never to a
-        majority at once."""
+        """Arm a trigger that kills a node right after it sends a message of the type `kind`. Pre-votes do not count.
+
+        If `kind` is "save", the node is killed right after it renames a snapshot to its final name.
+        A killed node is restarted after `down_ms`. The trigger fires at most `most` times, and never takes down a
+        majority at once.
+        """
 
     async def disarm(self, number: int) -> Facts:
         """Disarm the trigger once it has killed a node, or after 2 s. Give the killed nodes time to start.
@@ -361,7 +367,7 @@ class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
         """Return the nodes that run the same program as this node, including the node itself."""
 
     async def points_seen(self) -> Facts:
-        """Return {node: {point: how often the node has come there}}."""
+        """Return {node: {crash point: how often the node has reached it}}."""
 
     async def arm_points(self, nodes: Sequence[str], *, only: str = "", skip: Sequence[str] = ()) -> None:
         """Make the nodes stop at the point `only` or, if none is given, at any point that is not in `skip`."""
@@ -408,7 +414,7 @@ class CanChangeMembers(CanKill, Protocol):
 
 class CanSkew(Cluster, Protocol):
     async def skew(self, node: str, share: float) -> Facts:
-        """Make the node's clock run faster or slower by this share.
+        """Make the node's clock run faster or slower by the fraction `share`.
 
         In a simulated node this changes the monotonic clock. In a real process it changes only the wall clock.
         """
@@ -519,7 +525,10 @@ class NemesisOf(Protocol[C_contra]):
 
 @runtime_checkable
 class Aimable(Protocol):
-    """A nemesis that says whether it follows Step.aim. Others cannot be aimed."""
+    """A nemesis that declares whether it can be aimed at a role or a node (Step.aim).
+
+    A nemesis without this declaration cannot be aimed.
+    """
 
     aimable: bool
 
@@ -534,23 +543,23 @@ class IgnoresOptions(Protocol):
 
 @runtime_checkable
 class Adaptive(Protocol):
-    """A nemesis whose steps are resolved while the run goes, by what the system does.
+    """A nemesis that decides the details of its steps during the run, depending on what the system does.
 
     Each of its faults waits until the system serves, and takes turns with all other faults of processes. The saved
-    schedule has the faults as they happened.
+    schedule records the faults as they happened.
     """
 
     async def begin(self, cluster: Any, tried: Sequence[Mapping[str, Any]]) -> None:
         """Prepare for a run whose load begins now. tried: what earlier runs have tried"""
 
     def series(self, cluster: Any, step: Step) -> Iterator[Step]:
-        """Yield the injects that a step with the target SERIES stands for, without end."""
+        """Yield the endless sequence of inject steps that a step with the target SERIES stands for."""
 
     async def approach(self, cluster: Any, step: Step, serves: Serves, within_s: float) -> bool:
         """Wait for the moment to inject; return False if the step is to be dropped."""
 
     def resolved(self, cluster: Any, step: Step, evidence: Evidence) -> tuple[Step, float]:
-        """Return the step that repeats an inject, and how many seconds such a fault lasts."""
+        """Return a step that replays the injected fault as it happened, and that fault's duration in seconds."""
 
     def facts(self, cluster: Any) -> Facts:
         """Return what the nemesis has learned during the run, to be saved in the run's facts."""

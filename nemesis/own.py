@@ -1,4 +1,4 @@
-"""Adapts a user's own fault, so that it gets a schedule, a seed and a proof as ours do."""
+"""Adapts a user-defined fault, so that it gets a schedule, a seed and a proof, like the built-in faults."""
 
 from __future__ import annotations
 
@@ -105,7 +105,10 @@ class OwnFault(BaseNemesis):
         return await until(ask, EFFECT_S, POLL_S, lambda shown: bool(shown) == wanted)
 
     async def _call(self, method: str, cluster: CanRunUserCode, step: Step, node: str) -> Any:
-        """Call a method. It is repeated while another fault keeps it from reaching the nodes."""
+        """Call a method of the user's fault, and return its result.
+
+        If the method raises while another fault has paused or ended a node, retry once all nodes run again.
+        """
         force, restart = in_force(cluster), Restart(cluster, step.number)
         try:
             async with restart.within(CALL_S):
@@ -136,7 +139,10 @@ def _pid(cluster: CanRunUserCode, node: str) -> int | None:
 
 
 async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
-    """Record a span whenever the same local nodes are seen stopped twice, and have not run in between."""
+    """Poll the local nodes, and record in InForce.spans the time spans in which they are stopped.
+
+    A span is recorded when two polls in a row find the same nodes stopped, and those nodes have not run in between.
+    """
     force = in_force(cluster)
     seen: dict[str, object] = {}
     span: Facts = {}
@@ -156,7 +162,10 @@ async def _record_stops(cluster: CanRunUserCode, step: int) -> None:
 
 
 def _stopped(pid: int | None) -> object:
-    """Return None unless a process and its descendants are stopped, and else a value that changes once one runs."""
+    """Return the context switch counts of a process and its descendants if all are stopped; otherwise None.
+
+    The counts change as soon as one of the processes runs.
+    """
     import psutil
 
     with contextlib.suppress(psutil.Error):

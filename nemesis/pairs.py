@@ -29,7 +29,10 @@ _WHO = re.compile(r"\b(leader|follower|one|random|all|majority)$")
 
 
 class Pair(NamedTuple):
-    """Two faults as --nemesis names them, such as "kill-during-clock@same". on: "" for wherever it can"""
+    """Two faults that --nemesis names together, such as "kill-during-clock@same".
+
+    on: whether the second fault hits the "same" node as the first, or "others"; "" allows whichever is possible
+    """
 
     first: str
     second: str
@@ -41,7 +44,10 @@ class Pair(NamedTuple):
 
     @classmethod
     def parse(cls, word: str) -> Pair | None:
-        """Return the pair that a word names; None for a single fault, whose file may have such a name."""
+        """Parse the name of a pair. Return None if `word` names a single fault.
+
+        A user's fault counts as a single fault even if the name of its file looks like a pair.
+        """
         found = re.fullmatch(rf"(.+)-({DURING}|{AFTER})-(.+?)(?:@({SAME}|{OTHERS}))?", word)
         file, _, name = word.partition(":")
         if found is None or (file.endswith(".py") and Path(file).is_file() and not cls.parse(name)):
@@ -79,7 +85,7 @@ def _is_aimable(fault: Nemesis) -> bool:
 
 
 def ways(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> list[Pair]:
-    """Return one variant of the pair for each place that its second fault can hit, such as the same node or others.
+    """Return the possible variants of a pair, which differ in whether the second fault hits the same node or others.
 
     faults: {name: nemesis}. roles: {node: role}
     """
@@ -89,7 +95,7 @@ def ways(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) ->
 
 
 def why_not(pair: Pair, faults: Mapping[str, Nemesis], roles: Mapping[str, str]) -> str:
-    """Return why two faults do not go together in this way; "" if they do."""
+    """Return why the two faults cannot be combined as the pair asks, or "" if they can."""
     first, second = (faults[Aimed.parse(word).name] for word in pair[:2])
     return next(chain(_out_of_order(pair, first, second), _out_of_place(pair, first, second, roles)), "")
 
@@ -144,7 +150,10 @@ def wants_leader(step: Step) -> bool:
 
 
 def narrowed(step: Step, fault: Nemesis, *, leads: bool) -> Step:
-    """Return one step of a pair with a target of one node, so that it hits a similar node when it runs alone."""
+    """Return one step of a pair with its target narrowed to a single node: the leader if `leads`, otherwise any node.
+
+    The step then hits a similar node when it runs without the other fault of the pair.
+    """
     words = ["leader", "one"] if leads else ["one", "random"]
     targets = (_WHO.sub(word, step.target) for word in words)
     # A crash point remembers its nodes, but another node may lead in a replay.

@@ -78,7 +78,7 @@ def draw(
 
 
 def paced(schedule: Sequence[Step], pace: float) -> Schedule:
-    """Make a schedule `pace` times as long, for a system that takes so much longer than usual to fail over."""
+    """Stretch a schedule by the factor `pace`, for a system whose failover takes `pace` times as long as usual."""
 
     def slower(step: Step) -> Step:
         limits = NEMESES[step.nemesis].options if step.nemesis in NEMESES else {}
@@ -92,8 +92,11 @@ def paced(schedule: Sequence[Step], pace: float) -> Schedule:
 
 
 def _apart(steps: Sequence[Step]) -> list[Step]:
-    """Delay outages that would begin within PROOF_S after a cut: nodes that are down send nothing that the
-    cut could hold back. A swarm's faults need no such proof."""
+    """Delay each outage that would begin less than PROOF_S after a partition begins.
+
+    Nodes that are down send nothing that the partition could hold back, so the partition could not be proven.
+    The faults of a swarm do not need such proof.
+    """
     cuts_s = [step.at_s for step in steps if step.nemesis == "partition" and step.action == "inject"]
     outages = [name for name in having("outage") if NEMESES[name].on == "nodes"]
     later_s = {
@@ -160,7 +163,7 @@ def to_json(schedule: Sequence[Step]) -> list[dict[str, Any]]:
 
 
 def write(schedule: Sequence[Step], path: Path) -> None:
-    """Write a file that `read` reads and people edit: one step a line."""
+    """Write a schedule to a file, with one step per line so that it is easy to edit. `read` loads the file."""
     lines = ",\n".join(f" {json.dumps(step)}" for step in to_json(schedule))
     path.write_text(f"[\n{lines}\n]\n", encoding="utf-8")
 
@@ -272,7 +275,10 @@ def _follows(where: str, data: Any) -> Follows:
 
 
 def _defaults(nemesis: Nemesis, target: str) -> dict[str, Any]:
-    """Return the first value of each option that a step may leave out: `pick`, switches, and those without effect."""
+    """Return the default of each option that a step may leave out. The default is the option's first or lowest value.
+
+    A step may leave out `pick`, boolean options, and options that have no effect on its target.
+    """
     optional = ("pick", *(nemesis.ignored(target) if isinstance(nemesis, IgnoresOptions) else ()))
     return {
         name: choices.low if isinstance(choices, Range) else choices[0]

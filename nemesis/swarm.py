@@ -71,7 +71,7 @@ class Swarm(Peace):
     min_time_s = LONG_MIN_TIME_S
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Draw steps of the members. Each step names its own nemesis."""
+        """Draw steps from the nemeses that the swarm mixes. Each step names the nemesis that injects it."""
         drafts = DRAFTS if rng.random() < VARIED_SHARE else 1
         faults = max((self._draft(rng, setting) for _ in range(drafts)), key=_variety)
         numbered = enumerate(faults, first)

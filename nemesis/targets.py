@@ -78,20 +78,23 @@ def _unled(cluster: Cluster) -> str:
 
 
 async def free(cluster: Cluster, names: Sequence[str], avoid: Sequence[Silence] = ANY_SILENCE) -> list[str]:
-    """Wait until at least one of these processes is not silenced by a fault. Return those that are not."""
+    """Wait until at least one of these processes is neither paused nor down. Return all that are running."""
     silenced = in_force(cluster).silenced
     return await until(lambda: [it for it in names if silenced.get(it) not in avoid], FREE_DEADLINE_S, POLL_S)
 
 
 def drawn(among: Sequence[str], pick: float, count: int) -> tuple[str, ...]:
-    """Return `count` neighbours on a ring of the nodes, starting where `pick` says; all nodes if there are fewer."""
+    """Return `count` consecutive nodes of `among`, wrapping around at the end; all nodes if there are fewer.
+
+    pick: a number in [0, 1) that selects the first node
+    """
     start = int(pick * len(among))
     taken = [*among[start:], *among[:start]][:count]
     return tuple(node for node in among if node in taken)
 
 
 def drawn_pair(nodes: Sequence[str], pick: float, touching: Sequence[str] = ()) -> Link:
-    """Return one of all pairs of these nodes; if possible, one with a node of `touching`."""
+    """Return the pair of nodes that `pick` selects. If possible, the pair includes a node from `touching`."""
     pairs = list(combinations(nodes, 2))
     pairs = [pair for pair in pairs if set(pair) & set(touching)] or pairs
     return pairs[int(pick * len(pairs))]

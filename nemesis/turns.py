@@ -1,4 +1,4 @@
-"""Draws faults that take turns: one of each kind, and then again. Their times are left to the run."""
+"""Draws faults in rounds, with one fault of each kind per round. The run decides when each fault starts."""
 
 from __future__ import annotations
 
@@ -45,10 +45,11 @@ class Turn:
 
 
 class Turns:
-    """The faults of one run, without end.
+    """The endless sequence of faults for one run, in rounds with one fault of each kind.
 
-    words: the kinds and the pairs, in the order of the first round. pace: as a plan's
-    fail_over: the kind whose first fault is to hit the leader; "": none
+    words:     the names of the fault kinds and of the pairs, in the order of the first round
+    pace:      the factor by which durations are stretched, as in the run's plan
+    fail_over: the kind whose first fault must hit the leader; "" for none
     """
 
     def __init__(self, words: Sequence[str], seed: int, draw: Draw, pace: float, fail_over: str = "") -> None:
@@ -65,7 +66,7 @@ class Turns:
             yield self._rng.sample(self.words, len(self.words))
 
     def is_long(self) -> bool:
-        """Draw whether a fault of a later round lasts as long as usual."""
+        """Decide at random whether a fault after the first round lasts as long as it would in a drawn schedule."""
         return self._rng.random() < LONG_SHARE
 
     def next(self, word: str, *, long: bool) -> Turn:
@@ -74,7 +75,11 @@ class Turns:
         return Turn(inject, min(heal.at_s - inject.at_s, self._longest_s) if long else 0.0)
 
     def next_pair(self, pair: Pair, faults: Sequence[Nemesis], *, long: Sequence[bool]) -> list[Turn]:
-        """Return the next two halves of a pair. faults, long: of each half"""
+        """Return the next two faults for a pair.
+
+        faults: the nemesis of each of the two faults
+        long:   for each of them, whether it lasts as long as it would in a drawn schedule
+        """
         halves = []
         for at, word in enumerate(pair[:2]):
             drawn = [self.next(word, long=long[at])]
@@ -102,7 +107,11 @@ def _faults(word: str, seed: int, draw: Draw, fail_over: bool) -> Iterator[tuple
 
 
 def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_first: bool) -> bool:
-    """Return whether a fault is weak, or a cut that could cost a majority beside a fault that loses data."""
+    """Return whether a drawn fault is unsuitable for its pair, and should be drawn again.
+
+    Examples are a fault with little effect (`_is_weak`), and a partition that could leave no working majority while
+    the other fault of the pair loses data.
+    """
     if inject.nemesis == Clock.name and is_first and takes_away(declared(faults[1])):
         return not inject.target.startswith(JUMP)
     is_minority = inject.target == "halves" and is_first and pair.on == SAME
@@ -111,10 +120,10 @@ def _is_poor_half(inject: Step, pair: Pair, faults: Sequence[Nemesis], *, is_fir
 
 
 def _is_weak(fault: tuple[Step, Step]) -> bool:
-    """Return whether a fault is a poor example of its kind, for a run that may have time for only one.
+    """Return whether a fault has too little effect to be the only fault of its kind in a run.
 
-    A clock that drifts gains only milliseconds in one turn, a slow disk refuses nothing, and a cut of the clients
-    leaves the nodes alone.
+    There are three such faults. A drifting clock gains only milliseconds during one fault. A slow disk fails no
+    request. A partition that cuts off the clients does not affect the nodes.
     """
     inject, _ = fault
     if inject.nemesis == Clock.name:

@@ -1,6 +1,6 @@
-"""Systems under test: a file or a folder each.
+"""The included systems under test, each in its own file or folder.
 
-Any of these words, or a user's own file, is what `--system` takes.
+`--system` takes the name of one of these systems, or the path of a user's own file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Functions of earlier releases, which crosswind/_moved.py leads to. Crosswind itself asks a `Description`."""
+"""Functions that earlier releases offered. crosswind/_moved.py redirects their old names to this module.
+
+Crosswind itself uses a `Description` instead.
+"""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ class Description:
 
     @classmethod
     def of(cls, system: object) -> Description:
-        """Read a class or an object. A description stays as it is."""
+        """Return the description of a system's class or object. A description is returned unchanged."""
         if isinstance(system, Description):
             return system
         said = {name: value for name in KNOWN if (value := getattr(system, name, None)) is not None}
@@ -102,7 +102,7 @@ class Description:
         return replace(made, parts={role: part.instantiated() for role, part in made.parts.items()})
 
     def for_role(self, role: str) -> Description:
-        """Return what holds for the nodes of a role: its own methods, and else those of the system."""
+        """Return the description for the nodes of a role. The role's methods and settings override the system's."""
         own = {name: getattr(self.parts.get(role), name, None) for name in _OF_A_ROLE}
         said: dict[str, Any] = {name: value for name, value in own.items() if value is not None}
         return replace(self, **said)
@@ -116,7 +116,7 @@ class Description:
 
     @property
     def is_local(self) -> bool:
-        """Whether Crosswind starts the nodes as processes."""
+        """Return whether Crosswind starts the nodes as local processes."""
         return self.way not in ("compose", "nodes")
 
     @property
@@ -138,7 +138,7 @@ class Description:
 
     @property
     def client_methods(self) -> frozenset[str]:
-        """The public names of the Client. A subclass takes an inherited method away by setting it to None."""
+        """Return the public names of the Client. A subclass removes an inherited method by setting it to None."""
         names = (name for name in dir(self.Client) if not name.startswith("_") and name != _MAX_VALUE)
         return frozenset(name for name in names if getattr(self.Client, name, ...) is not None)
 
@@ -154,7 +154,7 @@ class Description:
         return 0
 
     def method(self, name: object) -> Hook | None:
-        """Return a method that the system has named itself, such as a maintenance action."""
+        """Return the system's method with this name, such as a maintenance action; None if there is no such method."""
         found = getattr(self.source, name, None) if isinstance(name, str) else None
         return found if callable(found) else None
 
@@ -171,16 +171,19 @@ class Description:
         return self.source is not self.kind and name in getattr(self.source, "__dict__", ())
 
     def hint(self, client_methods: Collection[str] = ()) -> str:
-        """Return the warnings of `misspelled` as the end of an error's message, which they may explain."""
+        """Return the spelling warnings as text to append to an error message, since a typo may explain the error."""
         return "".join(f"; {it}" for it in self.misspelled(client_methods))
 
     def not_installed(self) -> dict[str, str]:
-        """Return those of `requires`, also of the roles, that are missing here."""
+        """Return the entries in `requires` of the system and its roles that are not installed on this machine."""
         parts = (self, *self.parts.values())
         return {name: how for part in parts for name, how in part.requires.items() if lacks(name)}
 
     def misspelled(self, client_methods: Collection[str] = ()) -> list[str]:
-        """Return a warning for each unknown name that is close to a known one, here, in the Client or in a role."""
+        """Return a warning for each name in the system, its Client or its roles that looks like a typo.
+
+        A name looks like a typo if it is unknown, but close to a known name.
+        """
         actions = self.maintenance if isinstance(self.maintenance, Collection) else ()
         found = _misspelled(self.source, self.kind.__name__, KNOWN, actions)
         if isinstance(self.Client, type):
@@ -192,7 +195,7 @@ KNOWN = tuple(it.name for it in fields(Description))[2:]
 
 
 def lacks(name: str) -> bool:
-    """Return whether a program, a Python package or, if the name contains a slash, a file is missing here."""
+    """Return whether this machine lacks a program or a Python package. A name with a slash refers to a file."""
     return not Path(name).exists() if "/" in name else shutil.which(name) is None and find_spec(name) is None
 
 
@@ -202,7 +205,7 @@ def is_package(name: str) -> bool:
 
 
 def _ready_made(role: object) -> object:
-    """Instantiate a ready-made role that was given as a class, since only an object knows what it `requires`."""
+    """Instantiate a built-in role that was given as a class, since only an instance knows what it `requires`."""
     if isinstance(role, type) and not issubclass(role, External) and _is_made_by_us(role):
         return role()
     return role
@@ -226,7 +229,10 @@ def _misspelled(
     *,
     methods_only: bool = False,
 ) -> list[str]:
-    """Return the spelling warnings for one class or object. named: helpers that it refers to by name in a string"""
+    """Return the spelling warnings for one class or object.
+
+    named: helper methods that the class refers to by name in a string. They are not reported
+    """
     kinds = [it for it in _kind(thing).__mro__ if it is _kind(thing) or not _is_from_library(it)]
     warnings: list[str] = []
     seen: dict[str, object] = {**getattr(thing, "__dict__", {})}
@@ -257,7 +263,10 @@ def _is_method(value: object) -> bool:
 
 
 def _fits(value: object, known: str) -> bool:
-    """Return whether a value has the type that a known name takes. So `port = 80` is not a typo for `ports`."""
+    """Return whether a value has the type that the attribute `known` takes.
+
+    This check keeps `port = 80` from being reported as a typo of `ports`.
+    """
     if known == "Client":
         return isinstance(value, type)
     if known in ("ports", "roles", "nodes", "faults", "versions", "services"):

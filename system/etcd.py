@@ -130,7 +130,7 @@ class Etcd(System):
                 ask(other.address["client"], "cluster/member/promote", {"ID": member["ID"]})
 
     def compact(self, node: Node, rng: Random) -> str:
-        """Discard the history of all keys, but for the last few revisions."""
+        """Discard the history of all keys, except for the last few revisions."""
         newest = int(ask(node.address["client"], "maintenance/status", {})["header"]["revision"])
         revision = max(1, newest - rng.randrange(10))
         ask(node.address["client"], "kv/compaction", {"revision": revision})
@@ -168,7 +168,10 @@ class Etcd(System):
                 self._watch.close()
 
         def publish(self, element: int) -> Any:
-            """Make the event a put or, for each third element, a delete: etcd compacts those differently."""
+            """Cause an event for the element, and return the event's revision.
+
+            The event is a put, or a delete for every third element, since etcd compacts puts and deletes differently.
+            """
             key, by_delete = f"watch/{element}", element % 3 == 0
             answer = self.post("kv/put", put(key, None if by_delete else element))
             if by_delete:
@@ -280,7 +283,7 @@ class Etcd(System):
 
 
 class Serializable(Etcd):
-    """Reads are answered by the node that was asked, without a majority."""
+    """etcd with serializable reads: the node that was asked answers without consulting a majority."""
 
     class Client(Etcd.Client):
         serializable = True
@@ -337,7 +340,10 @@ class Watch:
 
 @cache
 def catch_up_flags(program: str = "etcd") -> list[str]:
-    """Return this version's flags for the lag from which a follower gets a snapshot. In 3.4 it is always 5,000."""
+    """Return the flags with which this etcd version sets how far a follower may lag before it gets a snapshot.
+
+    Version 3.4 has no such flag: its limit is always 5,000 entries.
+    """
     try:
         usage = subprocess.run([program, "--help"], capture_output=True, text=True, check=False)
     except OSError:  # a subclass starts another program
@@ -367,7 +373,10 @@ def connect(address: Address) -> http.client.HTTPConnection:
 
 
 def post(connection: http.client.HTTPConnection, path: str, request: dict[str, Any]) -> dict[str, Any]:
-    """Send one request. Only the HTTP status marks an error in every version of etcd."""
+    """Send one request, and return the decoded answer.
+
+    Errors are recognised by the HTTP status, since that is the only sign that all versions of etcd share.
+    """
     connection.request("POST", f"{API}/{path}", json.dumps(request))
     response = connection.getresponse()
     body = response.read()

@@ -105,7 +105,10 @@ class Galera(System):
             self.db.close()
 
         def sql(self, statement: str, *values: object) -> list[Any]:
-            """Return the first column. After a Fail the client is closed, which rolls its transaction back."""
+            """Run a statement, and return the first column of its result.
+
+            After a Fail, the harness closes the client, which rolls back the open transaction.
+            """
             try:
                 with self.db.cursor() as cursor:
                     cursor.execute(statement, values)

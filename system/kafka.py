@@ -154,7 +154,7 @@ class Kafka(System):
                     raise self.library.KafkaException(one.error)
 
         def _positions(self) -> list[Any]:
-            """Return the offsets that follow what was polled since the last call."""
+            """Return the next offset of each partition from which records were polled since the last call."""
             polled, self.polled = self.polled, {}
             return [self.library.TopicPartition(TOPIC, *it) for it in polled.items()]
 

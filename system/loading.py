@@ -100,7 +100,7 @@ def name_of(word: str) -> str:
 
 
 def instance(thing: Any) -> Any:
-    """Return a new object of a class, and anything else as it is."""
+    """Return a new instance if `thing` is a class. Otherwise return `thing` unchanged."""
     return thing() if isinstance(thing, type) else thing
 
 
@@ -144,7 +144,7 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
 
 @cache
 def _execute(path: Path) -> ModuleType:
-    """Run a file as a module that may import its neighbours."""
+    """Run a file as a module that may import other files of its directory."""
     name = f"crosswind_system_{path.stem}"
     spec = spec_from_file_location(name, path)
     assert spec is not None and spec.loader is not None

@@ -95,7 +95,10 @@ class Minio(System):
             return [it["Key"].removeprefix("set/") for page in pages for it in page.get("Contents", ())]
 
         def replace(self, key: str, old: object, new: object) -> bool:
-            """Write an object if it holds `old`, or is missing for None. An object's ETag is its MD5."""
+            """Write `new` if the object holds `old`, and return whether it was written.
+
+            If `old` is None, the object must not exist. Otherwise its ETag must be the MD5 of `old`.
+            """
             etag = hashlib.md5(json.dumps(old).encode(), usedforsecurity=False).hexdigest()
             condition = {"IfNoneMatch": "*"} if old is None else {"IfMatch": f'"{etag}"'}
             try:

@@ -79,7 +79,7 @@ class Nats(System):
         return bool(monitor(node, "varz")["server_name"] == node.name)
 
     def leads(self, node: Node) -> bool:
-        """Whether the node leads the stream; before there is one, whether it leads the cluster."""
+        """Return whether the node leads the stream or, if no stream exists yet, whether it leads the cluster."""
         said = monitor(node, "jsz?accounts=true&streams=true")
         if "meta_cluster" not in said:
             return not monitor(node, "varz").get("cluster")  # a single server
@@ -163,10 +163,10 @@ class Nats(System):
             self.api("STREAM.PURGE", {"filter": f"{STREAM}.set.{element}"})
 
         def members(self) -> list[str]:
-            """Return the last word of each subject below `set`.
+            """Return the set's elements, which are the last tokens of the subjects below `set`.
 
-            Subjects come in sorted pages. A concurrent add can repeat one on the next page, but cannot hide one.
-            A concurrent remove can, which makes the read look late.
+            The server lists the subjects in sorted pages. A concurrent add can repeat a subject on the next page, but
+            cannot hide one. A concurrent remove can hide a subject, which makes the read look stale.
             """
             subjects: list[str] = []
             while True:
@@ -181,7 +181,7 @@ class Nats(System):
                     return [subject.rpartition(".")[2] for subject in dict.fromkeys(subjects)]
 
         def new_id(self) -> Any:
-            """Return the number of a new message."""
+            """Publish an empty message, and return its sequence number as the new id."""
             return self.request(f"{STREAM}.id", "", "")["seq"]
 
         def publish(self, element: int) -> Any:
@@ -204,7 +204,10 @@ class Nats(System):
                 raise Fail(f"before writing: {error}") from None
 
         def get(self, key: str) -> tuple[str | None, int]:
-            """Return (value, number of its message); (None, 0) if there is none. A deleted key has only a number."""
+            """Return the key's value and the sequence number of its last message.
+
+            Return (None, 0) if the key has no message. A deleted key has the value None and a sequence number.
+            """
             try:
                 found = self.api("STREAM.MSG.GET", {"last_by_subj": f"{STREAM}.{key}"})["message"]
             except ApiError as error:
@@ -214,7 +217,7 @@ class Nats(System):
             return base64.b64decode(found.get("data", "")).decode() or None, found["seq"]
 
         def put(self, key: str, value: object, after: int | None = None) -> bool:
-            """Write a value; return False if the last message is no longer number `after`."""
+            """Write a value. Return False if `after` is no longer the sequence number of the key's last message."""
             header = "" if after is None else f"Nats-Expected-Last-Subject-Sequence: {after}\r\n"
             try:
                 self.request(f"{STREAM}.{key}", str(value), header)
@@ -341,7 +344,7 @@ class Consumer:
         }
 
     def take(self) -> list[tuple[int, bytes]]:
-        """Return (number in the stream, body) of the messages that have arrived."""
+        """Return (stream sequence number, body) for each message that has arrived."""
         events: list[tuple[int, bytes]] = []
         with suppress(Empty):
             while True:

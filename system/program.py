@@ -110,7 +110,11 @@ class Program:
         return values
 
     def _environment(self) -> dict[str, str]:
-        """Let the node find the modules beside the test, and the programs of an environment that is not activated."""
+        """Return the PATH and the PYTHONPATH for a node.
+
+        With them, the node finds the modules beside the test, and the programs of the current virtual environment even
+        if that environment is not activated.
+        """
         path, programs = os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)
         if sys.prefix != sys.base_prefix and programs not in path.split(os.pathsep):
             path = os.pathsep.join((programs, path))

@@ -45,7 +45,7 @@ SMALL_LOGS = ("auto-aof-rewrite-min-size 8kb", "repl-backlog-size 16kb")
 
 
 class _Maintained(System):
-    """The maintenance of a server. A forced failover is left out, since it may lose writes."""
+    """The maintenance actions of a Redis server. A forced failover is not among them, since it may lose writes."""
 
     maintenance = ("rewrite_log", "snapshot")
 
@@ -75,7 +75,10 @@ class Redis(_Maintained):
         self.announced: dict[str, Address] = {}  # {node: the address by which the sentinels know its server}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        """Start both servers. Each rewrites its configuration, so the files are those of the first start."""
+        """Return how to start the node's Redis server and its sentinel.
+
+        Both rewrite their configuration files, so these files are written only before the first start.
+        """
         self.announced[node.name] = node.address["redis"]
         first, *replicas = (other.address["redis"] for other in nodes)
         redis = [
@@ -135,7 +138,7 @@ class Redis(_Maintained):
             client.close()
 
     class Client:
-        """Asks the sentinels where the master is, and talks to that."""
+        """A client that asks the sentinels for the master's address, and sends its commands to that master."""
 
         max_value_bytes = 100_000
         lease_ms = 2000  # after this time a lock is free again
@@ -337,8 +340,10 @@ class Cluster(_Maintained):
 
 
 class Connection:
-    """One connection of redis-py. Its class `Redis` sends a request again if the reply is lost, which could
-    apply it twice; a plain connection does not."""
+    """A single connection of redis-py, which never retries.
+
+    The library's class `Redis` is not used. It resends a request if the reply is lost, which could apply it twice.
+    """
 
     def __init__(self, address: Address) -> None:
         redis = library("redis")

@@ -39,7 +39,10 @@ _ORDINARY = (
 
 
 def warn(texts: Iterable[str]) -> None:
-    """Warn so that pytest shows it also for a test that passes. Never raise."""
+    """Issue each text as a warning, which pytest shows even if the test passes.
+
+    If a warning filter turns the warning into an error, print it instead of raising it.
+    """
     for text in texts:
         try:
             warnings.warn(text, stacklevel=1)
@@ -70,7 +73,10 @@ def _is_within(slips: int, a: str, b: str) -> bool:
 
 
 def is_used(name: str, kinds: Iterable[type]) -> bool:
-    """Return whether the file of one of these classes reads an attribute of this name, which is then a helper."""
+    """Return whether the module of one of these classes reads an attribute with this name.
+
+    Such a name belongs to a helper, and is not a typo.
+    """
     return any(name in _attributes_read(kind.__module__) for kind in kinds)
 
 

@@ -102,7 +102,7 @@ class Zookeeper(System):
             client.close()
 
     class Client(Updates, zookeeper_raw.Requests):
-        """One session of kazoo with one server. It ends with its connection. Values are JSON."""
+        """A kazoo session with one server. The session ends when its connection ends. Values are stored as JSON."""
 
         max_value_bytes = 100_000
         _has_deletions = False
@@ -256,8 +256,10 @@ class Zookeeper(System):
 
 
 class Synced(Zookeeper):
-    """Reads come after a `sync`, which asks the leader and no majority. With longer ticks a leader that has been
-    replaced takes longer to notice."""
+    """ZooKeeper with a `sync` before each read. A `sync` consults only the leader, not a majority.
+
+    This variant uses longer ticks, so that a deposed leader takes longer to notice that it was replaced.
+    """
 
     failover_s = 3.0
     tick_ms, sync_limit = 1000, 2
@@ -311,7 +313,10 @@ async def relay(listen: Address, public: Mapping[str, str]) -> None:
 
 
 def listens(host: str, port: int) -> bool:
-    """Return whether a server listens at this address. A link accepts connections even before the server does."""
+    """Return whether a server listens at this address, by trying to bind the address.
+
+    Connecting would prove nothing, since the proxy in front of a server accepts connections before the server does.
+    """
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:

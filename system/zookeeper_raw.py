@@ -35,7 +35,10 @@ class Requests:
         return vars(self)[name]
 
     def _open_socket(self) -> None:
-        """Open a session without kazoo, whose thread would take the answers. All later requests go through it."""
+        """Open a session on a plain socket, and send all later requests through that socket.
+
+        The socket of kazoo cannot be used, since kazoo's own thread would consume the answers.
+        """
         self.socket = create_connection(self.kazoo.hosts[0], timeout=2)
         self.file = self.socket.makefile("rb")
         # The version of the protocol, the newest change seen, the timeout, a number, a password, and read-only.

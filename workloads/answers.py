@@ -54,8 +54,10 @@ def _scalar(value: Any) -> Any:
 
 
 def number(value: Any) -> Any:
-    """Return the whole number that a client read, which many systems return as text. Anything else was never
-    written and stays as it is, for the checkers to find."""
+    """Convert a value that a client read into an integer, since many systems return integers as text.
+
+    Any other value was never written. It is returned unconverted, so that the checkers can report it.
+    """
     text = plain(value)
     if not isinstance(text, str):
         return text
@@ -76,7 +78,10 @@ def one(method: str, answer: Any) -> Any:
 
 
 def many(method: str, answer: Any) -> list[Any]:
-    """Return the values that a method answered; None stands for none. Raises ShapeError, also for rows."""
+    """Return a client method's answer as a list of values. An answer of None gives an empty list.
+
+    Raises ShapeError if the answer is not a collection of single values, for example if it is a list of rows.
+    """
     if answer is None or (isinstance(answer, _TEXT) and not answer):
         return []
     if isinstance(answer, _TEXT) or not isinstance(answer, Iterable):
@@ -90,7 +95,10 @@ def many(method: str, answer: Any) -> list[Any]:
 
 
 def _whole_numbers(values: list[Any]) -> list[int] | None:
-    """Convert the usual long answer quickly: whole numbers, or their exact texts. Return None for any other."""
+    """Return the values as integers if all are integers, or all are integers in plain decimal text; otherwise None.
+
+    This is a fast path, since most long answers have one of these forms.
+    """
     kinds = set(map(type, values))
     if kinds <= {int}:
         return values
@@ -113,7 +121,10 @@ def _is_single(value: Any) -> bool:
 
 
 def expect_returns(client: type[Any], methods: Collection[str]) -> None:
-    """Raise ShapeError if one of these methods lacks a `return`. Its None would look like lost data."""
+    """Raise ShapeError if one of these client methods has no `return` with a value.
+
+    Such a method returns None, which would look like lost data.
+    """
     for name in sorted(methods):
         try:
             function = ast.parse(textwrap.dedent(inspect.getsource(getattr(client, name).__code__))).body[0]

@@ -1,4 +1,4 @@
-"""Lists that clients append to and read, after Jepsen's list-append: every list tells its own history."""
+"""Lists that clients append to and read, as in Jepsen's list-append. Each list shows the order of its appends."""
 
 from __future__ import annotations
 

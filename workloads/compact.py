@@ -8,7 +8,7 @@ from itertools import compress, count
 
 
 class Numbers:
-    """A set of the numbers that a workload counts up from 0."""
+    """A compact set of non-negative integers, for values that a workload counts up from 0."""
 
     def __init__(self) -> None:
         self._has = bytearray()

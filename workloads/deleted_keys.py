@@ -32,7 +32,7 @@ class DeletedKeys:
         self._drawn: deque[str] = deque(maxlen=REMEMBERED)  # their write may still be answered
 
     def draw(self, rng: Random, *, reads_only: bool) -> Operation | None:
-        """Return an operation on one of these keys; None if it is the turn of a busy key."""
+        """Return an operation on a write-once key, or None if the workload should use its regular keys."""
         share = rng.random()
         if share < READS and self._deleted:
             return "read", [rng.choice(self._deleted), None]

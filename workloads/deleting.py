@@ -1,10 +1,10 @@
-"""What the workloads that can delete have in common.
+"""The common part of the workloads that can delete.
 
-`register` deletes two of three keys now and then. One of the two is deleted as its last operation, and read again
-after restarts and at the end. A delete writes None.
+`register` occasionally deletes two out of every three keys. For one of those two keys, the delete is the last
+operation, and the key is read again after restarts and at the end. A delete counts as a write of None.
 
-`set` removes up to a sixth of the elements, old and new, each once. A client removes only what it has added or read
-on its present connection, so that a replica never gets a remove before the add.
+`set` removes up to a sixth of the elements, both old and new ones, and each only once. A client removes only elements
+that it has added or read on its current connection, so that a replica never gets a remove before the add.
 
 A delete with an unknown outcome may take effect at any later time, or never.
 """
@@ -18,12 +18,12 @@ from crosswind.workloads.workload import Value, Workload
 
 
 class Deleting(Workload):
-    """A workload that also deletes, once the client's method is known to do so (harness/clients/deletes.py).
+    """A workload that also deletes, once the harness has checked that the client's delete method works.
 
-    That is tried on spare keys or elements, which never appear in the history.
+    That check (harness/clients/deletes.py) uses spare keys or elements, which never appear in the history.
 
     delete_method: the client's method, and the name of its operation. It takes one key or element
-    deletes:       whether deletes are drawn. Without them, a seed draws what it always has
+    deletes:       whether deletes are drawn. If not, a seed draws the same operations as before deletes were added
     """
 
     delete_method: str

@@ -25,7 +25,10 @@ DELETES = 0.08
 
 @dataclass(slots=True)
 class _Register:
-    """What is known of a live register. seen: values it held, the latest last; None before any write."""
+    """What the workload knows about a register in use.
+
+    seen: the values that the register held recently, the latest last. None stands for the state before any write
+    """
 
     seen: list[Value]
     seen_at: int  # when the last of `seen` was seen

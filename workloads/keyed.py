@@ -11,9 +11,12 @@ from crosswind.workloads.workload import Shape, Value, Workload
 
 
 class KeySpace:
-    """Keys that are a letter and a number. A key is retired after so many uses, and the next number replaces it.
+    """A workload's keys, each made of a prefix and a number.
 
-    live: the keys in use, the oldest first. written: all that a write was drawn for
+    A key is retired after `uses` uses, and the key with the next number replaces it.
+
+    live:    the keys in use, the oldest first
+    written: all keys for which a write was drawn
     """
 
     def __init__(self, prefix: str, live: int, uses: int) -> None:
@@ -21,7 +24,7 @@ class KeySpace:
         self.begin_at(0)
 
     def begin_at(self, first: int) -> None:
-        """Number the keys from here on. Call it before any key is used."""
+        """Number the keys starting at `first`. Call this method before any key is used."""
         self._next = first + self._size
         self.live = [f"{self._prefix}{number}" for number in range(first, self._next)]
         self._uses = dict.fromkeys(self.live, 0)
@@ -35,7 +38,7 @@ class KeySpace:
         return int(key.removeprefix(self._prefix))
 
     def aside(self) -> str:
-        """Return a new key that counts as written, and is never live."""
+        """Return a new key that counts as written, but is never added to the keys in use (`live`)."""
         self.written.add(key := f"{self._prefix}{self._next}")
         self._next += 1
         return key

@@ -148,7 +148,10 @@ class Logs(Workload):
         return value
 
     async def _transact(self, client: Any, consumer: _Consumer, steps: list[list[Any]]) -> list[list[Any]]:
-        """Carry out the steps, and commit them if the client can. Without `begin` there is only one step."""
+        """Carry out the sends and polls of one operation, and commit them if the client supports commits.
+
+        If the client has no `begin` method, the operation has only one step.
+        """
         done = await self._steps(client, consumer, self.recorded(steps))
         has_records = any(step[0] == "poll" and step[1] for step in done)
         if _ABORT in steps:
@@ -175,7 +178,10 @@ class Logs(Workload):
         return done
 
     def _note(self, done: list[list[Any]], consumer: _Consumer) -> None:
-        """Record which values are stored and which the group has received, so that its drain knows what to wait for."""
+        """Record which values are stored, and which values the consumer group has received.
+
+        The group's final reads use these sets to know which values to wait for.
+        """
         for step in done if self.competing_consumers else ():
             if step[0] == "send":
                 self._stored.add(step[2][1])
@@ -204,7 +210,11 @@ class Logs(Workload):
         return done
 
     async def _abort(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
-        """Abort a transaction. Its consumer is now ahead of what was committed, so it must not simply go on."""
+        """Abort a transaction.
+
+        If the transaction has polled records, its consumer is now ahead of the committed offsets. So a member of the
+        group is closed, and an assigned consumer must seek before it polls again.
+        """
         try:
             await client.abort()
         except Fail:
@@ -244,9 +254,10 @@ class Logs(Workload):
         return "poll", [["poll"]]
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
-        """Return drains that poll every partition from its start up to a marker, a record sent after all others.
+        """Return the final reads, which poll every partition from its start up to a marker record.
 
-        The first drains also send the markers, and let the group catch up.
+        A marker is sent after all other records. If `first` is true, these reads also send the markers, and let the
+        consumer group catch up.
         """
         self.long_drain_s = self._values / RECORDS_A_SECOND
         everything = "assign", {str(key): 0 for key in PARTITIONS}
@@ -259,7 +270,10 @@ class Logs(Workload):
     def _follow(
         self, now_s: Callable[[], float], begin: Operation, who: str, client: Any, *, marks: bool
     ) -> Reads:
-        """Poll until the last marker of each partition has come. Raises Stalled."""
+        """Poll until the last marker record of each partition has arrived.
+
+        Raises Stalled if no new record arrives for `catch_up_s` seconds.
+        """
         yield begin
         waiting, highest = set(PARTITIONS), dict.fromkeys(PARTITIONS, -1)
         heard_s, marked_s = now_s(), float("-inf")
@@ -287,9 +301,10 @@ class Logs(Workload):
             yield from self._await_redeliveries(now_s)
 
     def _await_redeliveries(self, now_s: Callable[[], float]) -> Reads:
-        """Poll until the group has got every record, or no further one for catch_up_s; the checker judges the rest.
+        """Poll until the group has received every stored record, or until no missing record arrives for `catch_up_s`.
 
-        A record that a competing consumer took and never acknowledged comes again after a timeout, behind the markers.
+        The checker judges any records that are still missing. The wait is needed since a record that a competing
+        consumer took and never acknowledged is redelivered only after a timeout, later than the marker records.
         """
         owed = self._stored - self._got
         heard_s = asked_s = now_s()

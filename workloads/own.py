@@ -97,7 +97,7 @@ class OwnWorkload(Workload):
         return [self._drain] if "final_reads" in self._by_client else []
 
     def _drain(self, client: Any) -> Reads:
-        """Carry out what the user's `final_reads` yields, and send it each method's result."""
+        """Yield the operations of the user's `final_reads`, and send each result back into that generator."""
         assert self._sessions is not None
         reads, result = self.own.final_reads(client=self._sessions[client]), None
         if not isinstance(reads, Generator):
@@ -111,7 +111,10 @@ class OwnWorkload(Workload):
             result = result_of(recorded, (yield f, value))
 
     def probe(self) -> None:
-        """Return None, since a user's check may assume that every final read came after all writes."""
+        """Return None: a user's workload has no read with which to probe whether a node serves.
+
+        Its final reads cannot be used for that, since the user's check may assume that they come after all writes.
+        """
 
     def _checked(self, source: str, operation: object) -> tuple[str, Value]:
         match operation:

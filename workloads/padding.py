@@ -1,4 +1,4 @@
-"""Large values. A number travels as a long text, and the history records only the number."""
+"""Pads numbers into large values. Clients write and read a long text, and the history records only its number."""
 
 from __future__ import annotations
 
@@ -11,16 +11,21 @@ _SHOWN = 24
 
 
 def padded(number: int, most_bytes: int) -> str:
-    """Return the text of a number: the number, an x, and hexadecimal digits that depend on it.
+    """Return the long text that stands for a number: the number, an x, and hexadecimal digits derived from the number.
 
-    Every other text is as long as allowed. The others are shorter, so that a value also replaces a longer one."""
+    The text of an even number has `most_bytes` bytes. The texts of odd numbers are shorter, so that some writes replace
+    a longer value with a shorter one.
+    """
     draws = shake_128(str(number).encode())
     size = most_bytes - number % 2 * (int.from_bytes(draws.digest(4)) % (most_bytes // 2))
     return f"{number}x{draws.hexdigest(size // 2)}"[:size]
 
 
 def unpadded(value: Value, most_bytes: int) -> Value:
-    """Return the number whose text was read. For a damaged text return a description, which no write explains."""
+    """Return the number that a padded text stands for.
+
+    If the text is damaged, return a description of the damage. No client wrote that value, so checkers report it.
+    """
     if value is None:
         return None
     text = str(value)

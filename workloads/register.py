@@ -126,7 +126,9 @@ class Registers(Keyed, Deleting):
         return padded(value, self._value_bytes) if self._value_bytes and isinstance(value, int) else value
 
     def _note(self, client: Any, key: str, value: Value) -> None:
-        """Remember what a register held. Log indices tell which answer is the newer one, if the system has
-        them."""
+        """Remember the value that a register held.
+
+        If the system reports log indices, they decide which of two answers is newer. Otherwise the later answer wins.
+        """
         answer = next(self._answers)
         self._registers.note(key, value, answer if client.index is None else client.index)

@@ -147,7 +147,7 @@ class Watches(Workload):
         return events
 
     async def _follow(self, client: Any, watcher: _Watcher, batches: Batches) -> bool:
-        """Poll up to the newest known event. Return False if the subscription fell silent before it."""
+        """Poll up to the newest known event. Return False if no event arrives for `catch_up_s` before that."""
         now_s = asyncio.get_running_loop().time
         newest, heard_s = self._newest, now_s()
         while watcher.position <= newest:
@@ -165,7 +165,11 @@ class Watches(Workload):
         return True
 
     async def _catch_up(self, client: Any, watcher: _Watcher, batches: Batches) -> None:
-        """Finish a subscription. If it is silent, a new one shows whether the node has the events."""
+        """Poll a subscription up to the newest known event.
+
+        If the subscription stops delivering events, open a new one at the same position. The new subscription shows
+        whether the node has the missing events.
+        """
         if not await self._follow(client, watcher, batches):
             await self._follow(client, _Watcher(watcher.position), batches)
 

@@ -31,12 +31,15 @@ Drain = Callable[[Any], Reads]  # begins them for a new client
 
 
 class Stalled(Exception):
-    """Raised by a drain that gives up. The message says how far it got."""
+    """Raised when final reads give up waiting for more data. The message says how far they got."""
 
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """What a client is for: the load, the final reads, or else a few operations such as a rehearsal."""
+    """The purpose of a client: it generates the load, does the final reads, or runs a few operations outside both.
+
+    An example of the last kind is the rehearsal.
+    """
 
     process: int
     load: bool = False
@@ -44,7 +47,10 @@ class Origin:
 
 
 class Unfinished(ConnectionError):
-    """An operation of several requests broke off. value: what it had received until then."""
+    """Raised when an operation that consists of several requests is interrupted.
+
+    value: the results that the operation had received until then
+    """
 
     def __init__(self, why: str, value: Value) -> None:
         super().__init__(why)
@@ -53,10 +59,10 @@ class Unfinished(ConnectionError):
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """What varies between the runs of a user's system.
+    """The settings for keys and values that vary between the runs of a user's system.
 
     first_key:   the number of the first key
-    value_bytes: the size of the largest values; 0: they are integers
+    value_bytes: the size of the largest values; 0 means that the values are integers
     """
 
     first_key: int = 0
@@ -122,9 +128,9 @@ class Workload(Protocol):
         """
 
     def vary(self, shape: Shape) -> None:
-        """Apply a shape, before the first draw.
+        """Apply a run's settings for key numbers and value sizes. Call this method before the first draw.
 
-        The orchestrator's runs have no shape, so that their seeds keep drawing the same operations.
+        The orchestrator's runs do not vary these settings, so that their seeds keep drawing the same operations.
         """
         return
 
@@ -132,8 +138,10 @@ class Workload(Protocol):
         """Return the next operation's (f, value). Written values are unique in a run."""
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
-        """Return an operation that this client must do before its next one, such as the step of a new client.
-        It is asked before every operation. sessions.py keeps state for each client."""
+        """Return an operation that this client must do before its next one, such as a new client's setup; or None.
+
+        The harness calls this method before every operation. sessions.py keeps the state of each client.
+        """
         return None
 
     def draw_for(self, client: Any, rng: Random, *, reads_only: bool = False) -> Operation:

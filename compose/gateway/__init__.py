@@ -1,13 +1,13 @@
 """The gateway: a container through which all traffic between the three clouds goes.
 
-It adds the latency between clouds and, when asked to, delays, drops, duplicates, reorders, corrupts and
-rate-limits the packets of an ordered pair of sites, and counts each of these.
+The gateway adds the latency between clouds. On request, it also delays, drops, duplicates, reorders, corrupts and
+rate-limits the packets from one site to another, and counts the affected packets.
 
-Each pair of clouds has a TUN device of its own. The kernel routes what arrives from one cloud for another
-into that device; this process takes every packet out, decides its fate, holds it until it is due and writes
-it back, and the kernel sends it on. Nothing else is forwarded, so whenever the process stands still or is
-gone, nothing crosses.
+Each pair of clouds has its own TUN device. The kernel routes the packets between those clouds into that device.
+This process reads each packet, decides what happens to it, holds it until it is due, and writes it back.
+The kernel then forwards the packet. Nothing else is forwarded, so no packet crosses between clouds while this process
+is paused or down.
 
-Python's standard library and the commands `ip`, `iptables` and `tc` are all it uses: a TUN device is one
-ioctl, each command runs once at start, and a netlink library would only make the image larger.
+The gateway uses only Python's standard library and the commands `ip`, `iptables` and `tc`. Creating a TUN device takes
+one ioctl, and each command runs once at startup, so a netlink library would only make the image larger.
 """

@@ -38,7 +38,7 @@ class Site:
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """A TCP port of the edge leg that leads to a site's port."""
+    """A published TCP port: the gateway's interface in the edge network forwards it to a port of a site."""
 
     port: int
     to: IPv4Address

@@ -1,8 +1,8 @@
-"""The control socket: its server, which the delayer's loop serves in between, and its client.
+"""The server and the client of the gateway's control socket. The gateway's main loop runs the server between packets.
 
-`python -m compose.gateway.control` copies standard input to the socket and what it answers to standard
-output, until both have ended. `python -m compose.gateway.control status` asks for the status once, and exits
-with 1 if there is none: a health check.
+`python -m compose.gateway.control` copies standard input to the socket, and the answers to standard output, until both
+streams have ended. `python -m compose.gateway.control status` is a health check: it asks for the status once, and exits
+with 1 if there is no answer.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class _Client:
 
 
 class ControlServer:
-    """Answers the requests, one line each, of clients of the unix socket at `path`. Never blocks."""
+    """A non-blocking server on the Unix socket at `path`. Each request and each answer is one line."""
 
     def __init__(self, path: Path, answer: Callable[[bytes], bytes]) -> None:
         """Listen on the socket. Raises OSError."""

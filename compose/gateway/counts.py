@@ -39,7 +39,7 @@ class Counts:
 
 @dataclass(slots=True)
 class Dwell:
-    """Measures how long packets were held that arrived since the last change of shape."""
+    """Measures how long the gateway holds the packets that arrived since a link's disturbances last changed."""
 
     _since_ns: int = 0
     _recent: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=RECENT_PACKETS))

@@ -30,7 +30,7 @@ class Crossing:
 
 
 class Requests(Protocol):
-    """Further file descriptors for which the loop waits."""
+    """A source of control requests, whose file descriptors the main loop waits for in addition to the TUN devices."""
 
     def waited_for(self) -> tuple[list[int], list[int]]:
         """Return the file descriptors to read from, and to write to."""

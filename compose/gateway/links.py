@@ -50,5 +50,5 @@ def one_way_ns(config: Config) -> dict[Pair, int]:
 
 
 def cloud_pair(pairs: Mapping[Pair, object], a: str, b: str) -> Pair:
-    """Return this pair in the order that `pairs` has."""
+    """Return (a, b) if that is a key of `pairs`, and otherwise (b, a)."""
     return (a, b) if (a, b) in pairs else (b, a)

@@ -1,5 +1,7 @@
-"""The kernel's own delay, where it has netem: packets then wait for the base latency in the queue in front of
-each TUN device, and this process adds only what is asked for at run time."""
+"""Lets the kernel add the base latency, if the kernel has netem.
+
+Packets then wait in the queue in front of each TUN device, and this process adds only the delays requested at run time.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,10 @@
 """Configures the kernel so that all traffic that leaves a cloud goes through a TUN device or is dropped.
 
-Legs are found by their subnet, never by name: engines number interfaces as they like. Everything may be done
-again in the same network namespace. Fails closed: forwarding is forbidden first, but into and out of the
-devices, and the address that the other containers route to (.1 of each cloud) is taken last.
+Network interfaces are identified by their subnet, never by name, since container engines number them in any order.
+The setup can be repeated in the same network namespace.
+
+The setup fails closed. Its first step forbids all forwarding, except into and out of the TUN devices. Only its last
+step takes the address .1 in each cloud, which the other containers route to.
 """
 
 from __future__ import annotations
@@ -41,7 +43,10 @@ def device_name(pair: Pair) -> str:
 
 
 def find_legs(subnet: int, needed: Sequence[int]) -> dict[int, Leg]:
-    """Return the leg of each network in `needed` (second octets). Raises SetupError if one is missing."""
+    """Return the gateway's network interface in each of the needed networks. Raises SetupError if one is missing.
+
+    needed: the second octet of each network's address
+    """
     interfaces = json.loads(run(["ip", "-j", "address", "show"]))
     legs: dict[int, Leg] = {}
     for octet in needed:
@@ -71,8 +76,10 @@ def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
 
 
 def firewall(published: Sequence[Published], edge: Leg | None) -> str:
-    """Return rules for iptables-restore. Published ports are open on the edge leg only: from a cloud, they
-    would bypass the delay."""
+    """Return the gateway's rules for iptables-restore.
+
+    Published ports are open only on the interface `edge`. Traffic from a cloud to such a port would bypass the delay.
+    """
     lines = ["*filter", ":FORWARD DROP [0:0]", "-F FORWARD"]
     lines += [f"-A FORWARD {way} {DEVICE}-+ -j ACCEPT" for way in ("-i", "-o")]
     if edge is None:
@@ -86,8 +93,11 @@ def firewall(published: Sequence[Published], edge: Leg | None) -> str:
 
 
 def allow_routing(devices: Sequence[str]) -> None:
-    """Turn forwarding on, and the check of source addresses off, since packets from a TUN device first came
-    in on another interface. Raises SetupError if the kernel's settings are wrong and read-only."""
+    """Enable IP forwarding, and disable reverse path filtering.
+
+    That filter would drop the packets from a TUN device, since they first arrived on another interface.
+    Raises SetupError if the kernel's settings are wrong and read-only.
+    """
     _set_sysctl("ip_forward", "1", bad=("0",))
     for device in ("all", *devices):
         _set_sysctl(f"conf/{device}/rp_filter", "0", bad=("1",))
@@ -124,8 +134,12 @@ def open_devices(pairs: Sequence[Pair], mtu_bytes: int) -> dict[Pair, int]:
 
 
 def route_into_devices(legs: Mapping[str, Leg], pairs: Sequence[Pair], subnet: int) -> None:
-    """Route packets from one cloud to another into the pair's device, and packets from a device to the
-    other cloud's leg. legs: {cloud: leg}. Raises SetupError."""
+    """Route the packets between two clouds through the TUN device of that pair of clouds. Raises SetupError.
+
+    Packets that come out of the device leave through the gateway's interface in the destination cloud.
+
+    legs: {cloud: the gateway's network interface in that cloud}
+    """
     for table, (cloud, leg) in enumerate(legs.items(), FIRST_TABLE):
         for pair in pairs:
             if cloud in pair:
@@ -139,8 +153,10 @@ def route_into_devices(legs: Mapping[str, Leg], pairs: Sequence[Pair], subnet: i
 
 
 def take_addresses(legs: Mapping[str, Leg], subnet: int) -> None:
-    """Take the address .1 on each cloud's leg, and tell the neighbours, which may still have an earlier
-    gateway's hardware address. Raises SetupError."""
+    """Assign the address .1 to the gateway's interface in each cloud, and announce it with ARP. Raises SetupError.
+
+    The announcement is needed since other containers may still have the MAC address of an earlier gateway.
+    """
     for cloud, leg in legs.items():
         address = network(CLOUDS[cloud], subnet)[1]
         run(["ip", "address", "replace", f"{address}/24", "dev", leg.name])

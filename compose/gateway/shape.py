@@ -1,7 +1,8 @@
-"""The disturbances of one ordered pair of sites, which decide what happens to each packet.
+"""The disturbances of the traffic from one site to another, which decide what happens to each packet.
 
-Pure: no I/O and no clock; times come in as ns of any monotonic clock. Each harm of each pair draws from a
-stream of its own, `Random(f"{seed}/{pair}/{harm}")`, so what is in force elsewhere moves nothing here.
+This module does no I/O and reads no clock. Callers pass times in nanoseconds of any monotonic clock.
+Each disturbance of each pair of sites has its own random generator, `Random(f"{seed}/{pair}/{harm}")`.
+So its random choices do not depend on which other disturbances are active.
 """
 
 from __future__ import annotations

@@ -88,7 +88,7 @@ class Verbs:
         }
 
     def _in_force(self, _: Request) -> Mapping[str, object]:
-        """Return {link: {disturbance: amount}} for all links with any."""
+        """Return {link: {disturbance: amount}} for each link that has an active disturbance."""
         shapes = {"->".join(pair): dict(link.shape.in_force) for pair, link in self._links.items()}
         return {link: how for link, how in shapes.items() if how}
 

@@ -1,11 +1,11 @@
-"""Starts the clients' container: it has a user for each cloud, whose packets leave through that cloud's leg.
+"""Starts the clients' container. It has one user per cloud, whose packets leave through the interface in that cloud.
 
-| uid | stands in | reaches other clouds |
+| uid | is located in | reaches other clouds |
 |---|---|---|
-| 2000 | nowhere: it watches from outside | directly, past the gateway |
-| 2001, 2002, 2003 | aws, gcp, azure | by that cloud's gateway, as a worker there does |
+| 2000 | no cloud: it observes from outside | directly, bypassing the gateway |
+| 2001, 2002, 2003 | aws, gcp, azure | through that cloud's gateway, like a worker in that cloud |
 
-Then it waits: the harness starts what it needs with `docker exec --user`.
+After the setup, the container only waits. The harness starts its programs there with `docker exec --user`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def main() -> None:
 
 
 def stand_in(leg: Leg, user_id: int) -> None:
-    """Set the routes of one user. Idempotent. Raises CommandError."""
+    """Route all packets of one user through the network interface `leg`. This is idempotent. Raises CommandError."""
     table = priority = str(user_id)
     by_leg = ("dev", leg.device, "src", leg.address, "table", table)
     flush_routes({"table": table})

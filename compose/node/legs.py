@@ -36,7 +36,7 @@ class Leg:
 
 
 def find_legs() -> dict[str, Leg]:
-    """Return {cloud: leg}, without disconnected networks. Raises CommandError."""
+    """Return {cloud: the container's network interface in it}, without disconnected networks. Raises CommandError."""
     legs: dict[str, Leg] = {}
     for interface in json.loads(run("ip", "-json", "-4", "address", "show")):
         for address in interface["addr_info"]:

@@ -35,8 +35,12 @@ def keep_to_the_gateway(home_cloud: str) -> None:
 
 
 def firewall(home: Leg | None, foreign: Iterable[Leg]) -> str:
-    """Return rules for iptables-restore. They drop all packets, also on legs that are connected later,
-    except on the home leg and between a foreign leg and its gateway. Nothing is forwarded."""
+    """Return a node's rules for iptables-restore.
+
+    The rules allow traffic on loopback and on the interface in the node's own cloud (`home`). An interface in another
+    cloud (`foreign`) may exchange packets only with its gateway. All other packets are dropped, also on interfaces that
+    are connected later. Nothing is forwarded.
+    """
     incoming, outgoing = CHAINS.values()
     lines = ["*filter", ":FORWARD DROP [0:0]"]
     for chain, by, peer in ((incoming, "-i", "-s"), (outgoing, "-o", "-d")):

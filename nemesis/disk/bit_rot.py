@@ -1,9 +1,10 @@
-"""Damages a node's files, as old disks do: the node ends, and starts again from what is left.
+"""Damages a node's files, as old disks do. The node is killed, and restarts from the damaged files.
 
-A node may refuse to start, or repair the data from the others. It must not serve it. Few systems promise that, so
-no other nemesis includes this fault.
+The node may refuse to start, or may repair its data from other nodes. It must not serve damaged data. Few systems
+promise that, so no other nemesis includes this fault.
 
-The targets `one` and `leader` flip a bit, and flip it back in the end. The damage of the others stays (lasting_rot.py).
+The targets `one` and `leader` flip a bit, and the heal flips it back. With the other targets, the damage is permanent
+(lasting_rot.py).
 """
 
 from __future__ import annotations
@@ -71,7 +72,10 @@ class BitRot(BaseNemesis):
         return evidence
 
     async def heal(self, cluster: CanDamage, step: Step) -> Evidence:
-        """Prove the fault by a read: a node that never reads the bit cannot notice it."""
+        """End the fault, and return its evidence.
+
+        The fault is proven only if the node has read the damaged data, since otherwise it cannot notice the damage.
+        """
         force = in_force(cluster)
         rot: Evidence | Damage | None = force.injected.get(step.number)
         if rot is None:

@@ -1,11 +1,12 @@
-"""Crashes nodes at their disk calls, the least tried call first, as often as the system serves again.
+"""Crashes nodes at their disk calls, starting with the least tried call. The next crash follows once the system serves.
 
-Frequent crashes could keep a system from its rare work. So when all known points have been tried, every fifth crash
-under load is followed by a lull of 5 to 40 s, in which only rare and new points count.
+Frequent crashes could keep a system from doing work that it does only rarely. So once all known crash points have been
+tried, every fifth crash under load is followed by a quiet period of 5 to 40 s. In that period, nodes crash only at rare
+and new points.
 
-One of five faults hits a single node. In the others, all nodes of its role get a second to come to the same point.
-Then a bare majority starts first, with the nodes that were at the point. The rest start when that majority has
-served, or has had its time.
+One fault in five hits a single node. In the other faults, all nodes of the same role get one second to reach the same
+point. After the crash, a bare majority restarts first, and includes the nodes that were at the point. The remaining
+nodes restart when that majority has served clients, or after a timeout.
 """
 
 from __future__ import annotations
@@ -95,7 +96,10 @@ class CrashPoint(BaseNemesis):
         await look(cluster, chooser, FIRST_START, cluster.nodes)
 
     def series(self, cluster: CanCrashAtPoints, step: Step) -> Iterator[Step]:
-        """Yield crashes in all phases; if the step names a point, only in its phase."""
+        """Yield an endless series of crashes that covers all phases, such as load, recovery and shutdown.
+
+        If the step names a crash point, use only the step's phase.
+        """
         rng = Random(step.options["pick"])
         while True:
             phase = step.options["phase"] if step.options["point"] else _chooser(cluster).phase()

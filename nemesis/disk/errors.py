@@ -118,7 +118,7 @@ async def _slow(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, li
 
 
 def _was_slow(begun: Evidence, mended: Facts) -> Evidence:
-    """Prove the fault by the number of slow syncs."""
+    """Return the final evidence of a slow disk. The fault is proven if at least one write or sync was slow."""
     (node,) = begun.nodes
     slow_syncs = mended.get(node, {}).get("slow_syncs", 0)
     complaints = [] if slow_syncs else [f"{node} wrote nothing while its disk was slow"]
@@ -131,7 +131,10 @@ async def _refuse(cluster: CanHarmFiles, step: Step, node: str) -> tuple[Facts, 
 
 
 def _was_refused(step: Step, begun: Evidence, killed: Facts, mended: Facts, started: Facts) -> Evidence:
-    """Prove the fault by the number of requests that the disk has refused."""
+    """Return the final evidence of a failing or full disk.
+
+    The fault is proven if the disk has refused at least one request, and the node has restarted.
+    """
     (node,) = begun.nodes
     refused = mended.get(node, {}).get("refused", 0)
     complaints = [] if refused else [f"{node} wrote nothing while its disk {REFUSING[step.target]}"]

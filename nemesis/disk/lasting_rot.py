@@ -1,7 +1,7 @@
-"""The targets of `bit-rot` whose damage stays: a flipped bit or a file cut short, on a minority of the nodes.
+"""The targets of `bit-rot` that do permanent damage: they flip a bit or truncate a file on a minority of the nodes.
 
-Damage shows only if clients get their answers from the damaged node. So the targets `…-lead` let other nodes fall
-behind first, and then start the damaged node in a bare majority with these.
+Damage becomes visible only if clients get their answers from the damaged node. So the targets `…-lead` first let other
+nodes fall behind. Then they start the damaged node in a bare majority with those lagging nodes.
 """
 
 from __future__ import annotations
@@ -108,7 +108,10 @@ async def inject(cluster: CanDamage, step: Step) -> Evidence:
 
 
 async def heal(cluster: CanDamage, step: Step, fault: Damage) -> Evidence:
-    """Start the other nodes, and prove the fault by a read."""
+    """Restart the other nodes that the step took down, and return the final evidence.
+
+    The fault is proven if the damaged node has read the damaged data, or has refused to start.
+    """
     force, node = in_force(cluster), fault.node
     elected = await cluster.elected(0, SERVE_S) if "elections" in cluster.capabilities else None
     led = elected is not None and elected[0] == node

@@ -124,7 +124,7 @@ async def _lift(cluster: CanChurn, churn: _Churn, term: int) -> None:
 
 
 def _evidence(churn: _Churn) -> Evidence:
-    """Prove the fault by the bytes held back from all isolated leaders together."""
+    """Return the fault's evidence, which is the total number of bytes held back from all isolated leaders."""
     cut_off = churn.cut_off
     nodes = [*dict.fromkeys(cut["node"] for cut in cut_off)]
     held_bytes = sum(cut["held_bytes"] for cut in cut_off)

@@ -1,7 +1,7 @@
-"""Holds acknowledgements to a leader back until another node is elected, and then delivers them.
+"""Holds back the acknowledgements to a leader until another node is elected, and then delivers them.
 
-They prove that a majority followed the leader when they were sent. A leader that takes them as answers to
-later requests serves stale reads.
+An acknowledgement proves only that its sender followed the leader when it was sent. A leader that counts the late
+acknowledgements as answers to newer requests serves stale reads.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ class SlowAck(BaseNemesis):
         }
 
     async def inject(self, cluster: CanHoldAnswers, step: Step) -> Evidence:
-        """Hold the acknowledgements back, and return when they are released. Otherwise the leader stays isolated."""
+        """Hold back the acknowledgements to the leader, and return once they are released.
+
+        With the target "isolated", the leader stays isolated except for those acknowledgements.
+        """
         chosen = await choose_nodes(cluster, "leader", step.options["pick"])
         if not chosen.nodes:
             return no_target(step.target, chosen.note)
@@ -122,7 +125,7 @@ async def _release(cluster: CanHoldAnswers, held: _Held) -> None:
 
 
 def _evidence(step: Step, held: _Held) -> Evidence:
-    """Prove the fault by the bytes of acknowledgements held back from the leader."""
+    """Return the fault's evidence, which is the number of bytes of acknowledgements held back from the leader."""
     links = held.facts.get("links", {})
     held_bytes = sum(count(links, link, "held_bytes") for link in held.to)
     complaints = (

@@ -27,7 +27,7 @@ def calls(cluster: Cluster, step: Step) -> tuple[Link, ...]:
 
 
 def counted(facts: Facts, links: Sequence[Link], what: str, complaint: str) -> Evidence:
-    """Return the evidence of a fault that is proven if any link has counted `what`."""
+    """Return the evidence of a fault. The fault is proven if the counter `what` is above zero on any link."""
     hit = {link: number for link in links if (number := count(facts, link, what))}
     nodes = dict.fromkeys(end for link in hit or links for end in link if end != CLIENT)
     where = ", ".join(map(name, hit)) if len(hit) <= 3 else f"{len(hit)} links"

@@ -1,6 +1,6 @@
-"""Ends connections cleanly in place of some requests and replies, as a killed server or a load balancer does.
+"""Closes connections cleanly instead of delivering some requests and replies, as a killed server or load balancer does.
 
-Some drivers take the end of the stream to mean that the connection was idle, and send their request again.
+Some drivers conclude from the end of the stream that the connection was idle, and send their request again.
 """
 
 from __future__ import annotations

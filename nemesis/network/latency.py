@@ -1,4 +1,4 @@
-"""Delays links, with jitter: leaders seem dead, and messages of earlier terms arrive."""
+"""Delays links, with jitter. As a result, leaders seem to be dead, and messages of earlier terms arrive late."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple
 
 
 def _unmeasurable(links: Sequence[Link], cut: Sequence[Link], silenced: Sequence[str]) -> list[Link]:
-    """Return the links whose round trip cannot be measured, because another fault cuts them or silences one end."""
+    """Return the links whose round trip cannot be measured, since another fault cuts them or has stopped one end."""
     return [
         (src, dst)
         for src, dst in links

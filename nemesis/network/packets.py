@@ -103,7 +103,10 @@ class PacketNemesis:
         return {"pick": draw_pick(rng), self.how: amount}
 
     def _evidence(self, step: Step, harm: _Harm, facts: Facts) -> Evidence:
-        """Prove the fault by the packets changed on all links together, since some links carry few."""
+        """Return the fault's evidence, which is the number of affected packets.
+
+        The packets of all links are added up, since some links carry only a few.
+        """
         amount = step.options[self.how]
         packets = sum(count(facts, link, "packets") for link in harm.links)
         harmed = sum(count(facts, link, self.counted) for link in harm.links)
@@ -117,7 +120,10 @@ class PacketNemesis:
 
 
 async def _select(cluster: CanShape, step: Step) -> _Harm:
-    """Choose all links, one node's, the leader's, or one of the leader's, in both directions."""
+    """Choose the links to disturb, in both directions.
+
+    Depending on the target, these are all links, the links of one node or of the leader, or one link of the leader.
+    """
     if step.links:
         return _Harm(ends_of(step.links), step.links, "")
     everyone, pick = tuple(cluster.nodes), step.options["pick"]

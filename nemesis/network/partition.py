@@ -144,8 +144,10 @@ class Partition(BaseNemesis):
 
 
 async def _select_in_use(cluster: CanCut, step: Step) -> _Cut:
-    """Wait until one of the step's links carries messages: a cut between nodes that are down proves nothing.
-    After targets.FREE_DEADLINE_S, return the links nevertheless."""
+    """Choose the links to cut, and wait until at least one of them can carry messages.
+
+    A cut between nodes that are down proves nothing. After targets.FREE_DEADLINE_S, return the links anyway.
+    """
     silenced = in_force(cluster).silenced
 
     def will_do(cut: _Cut) -> bool:
@@ -200,9 +202,9 @@ async def _without_leader(cluster: CanCut, links: Sequence[Link]) -> tuple[Link,
 
 
 async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evidence:
-    """Prove the fault by the bytes held back on every cut link.
+    """Return the partition's evidence, which is the number of bytes that each cut link has held back.
 
-    If only messages are stopped, the opposite direction must also still carry messages.
+    If the cut stops only messages, the opposite direction must also still carry messages.
     """
     silenced, down = cut.silenced(), cut.down()
     quiet = [link for link in cut.links if link in cut.may_be_quiet or link[0] in silenced or link[1] in down]

@@ -54,7 +54,7 @@ class Reset(BaseNemesis):
 
 
 class _Resets:
-    """The resets of one step, which go on until `ended` is done."""
+    """The repeated connection resets of one step. They continue until the future `ended` is done."""
 
     def __init__(self, cluster: CanReset, step: Step) -> None:
         self._links = list({frozenset(link): link for link in calls(cluster, step)}.values())

@@ -22,7 +22,10 @@ def bridge(nodes: Sequence[str]) -> tuple[Link, ...]:
 
 
 def ring(nodes: Sequence[str]) -> tuple[Link, ...]:
-    """Let each node reach only its neighbours on a ring: each sees a majority, and no two the same."""
+    """Return the links to cut so that each node reaches only its neighbours on a ring.
+
+    Each node then sees a majority, and no two nodes see the same majority.
+    """
     reach = (len(nodes) // 2 + 1) // 2
     return tuple(
         (a, b)

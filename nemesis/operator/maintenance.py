@@ -1,4 +1,4 @@
-"""Runs the actions that a system names, such as compacting or handing over leadership, among the faults."""
+"""Runs a system's own maintenance actions, such as compaction or a leadership transfer, alongside the faults."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ ACTION_S = 30.0
 
 class CanMaintain(CanRunUserCode, Protocol):
     def actions(self) -> Mapping[str, tuple[Callable[..., Any], Sequence[str]]]:
-        """Return {name: (function, its arguments, of "node", "leader", "nodes", "rng" and "restart")}."""
+        """Return {action's name: (its function, the names of its parameters)}.
+
+        The possible parameters are "node", "leader", "nodes", "rng" and "restart".
+        """
 
     def is_refusal(self, error: Exception) -> bool:
         """Return whether an exception means that the system refused or did not answer."""
@@ -107,7 +110,10 @@ class Maintenance(BaseNemesis):
 
 
 async def _choose(cluster: CanMaintain, step: Step, takes: Sequence[str]) -> dict[str, tuple[str, ...]]:
-    """Choose the leader and another node, if the action takes them. Do not wait, which would delay other faults."""
+    """Choose the nodes for the action's parameters `leader` and `node`, if the action has them.
+
+    Do not wait for a suitable node, since waiting would delay other faults.
+    """
     leader = await cluster.leader() if "leader" in takes else None
     absent = {*in_force(cluster).silenced, leader}
     others = [node for node in aimed_at(cluster, step.aim) if node not in absent]

@@ -1,8 +1,7 @@
-"""Removes a node from the cluster and adds it again as a new member without data, as operators do with a machine that
-they replace.
+"""Removes a node from the cluster and adds it again as a new member without data, as when a machine is replaced.
 
-During a partition, the side without that node is asked to remove it, and the node runs on without knowing. A majority
-may do that. A minority must not, or both sides may serve.
+During a partition, the side without that node is asked to remove it, while the node keeps running and is not told.
+A majority may accept the removal. A minority must refuse it, since otherwise both sides could serve clients.
 """
 
 from __future__ import annotations
@@ -140,10 +139,10 @@ class MembershipInPartition(Membership):
 
 
 async def _remove_apart(cluster: _CanSplit, fault: _Apart, node: str, majority: Sequence[str]) -> Evidence:
-    """Ask the other side of a partition to remove the node.
+    """Ask the side of a partition that does not contain the node to remove it.
 
-    The majority is asked until it has had time to elect a leader. A minority that agrees is asked to remove further
-    nodes, until it would be a majority of the rest.
+    If that side is the majority, retry until it has had time to elect a leader. If that side is the minority and it
+    agrees, ask it to remove further nodes, until it would be a majority of the remaining members.
     """
     minority = [other for other in cluster.nodes if other not in majority]
     answers: dict[str, str] = {}
@@ -186,7 +185,7 @@ async def _wait(holds: Callable[[], bool]) -> bool:
 
 
 def can_spare(cluster: Cluster, aim: str) -> bool:
-    """Return whether a majority remains if one more node goes, in addition to those that faults have silenced."""
+    """Return whether a majority remains if one more node stops, in addition to those that are paused or down."""
     return 2 * (len(in_force(cluster).silenced.keys() - {aim}) + 1) < len(cluster.nodes)
 
 
@@ -226,7 +225,10 @@ def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
 
 
 def _agreed(said: Facts) -> dict[str, list[str]]:
-    """Return the nodes' lists of members, or {} if they disagree. A disagreement is a finding, not missing proof."""
+    """Return each node's list of members, or {} if the nodes disagree.
+
+    A disagreement is reported as a bug of the system, so it must not also count as missing proof of the fault.
+    """
     return {} if said.get("disagreements") else said["members"]
 
 

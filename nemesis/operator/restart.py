@@ -43,9 +43,12 @@ class Restart:
     def __call__(
         self, node: Any, *, kill: bool = False, while_down: Callable[[], object] | None = None
     ) -> str | Awaitable[str]:
-        """Stop a node, start it again, and wait until it is ready. Return the proof. An async method awaits that.
+        """Stop a node, start it again, and wait until it is ready. Return a text that describes the restart.
 
-        kill: with SIGKILL instead of SIGTERM. while_down: a function to call in between
+        An async method gets an awaitable instead, and must await it.
+
+        kill:       use SIGKILL instead of SIGTERM
+        while_down: a function to call while the node is down
         """
         name = getattr(node, "name", node)
         if name not in self._cluster.nodes:
@@ -65,9 +68,10 @@ class Restart:
 
     @contextlib.asynccontextmanager
     async def within(self, limit_s: float) -> AsyncIterator[None]:
-        """Limit a method to `limit_s`, counted anew after each restart. Exit only when all its nodes run again.
+        """Limit the user's method in the `async with` block to `limit_s` seconds, counted anew after each restart.
 
-        Raises NotRestarted, even if the method has caught it.
+        The block exits only when all restarts have finished.
+        Raises NotRestarted if a node did not come back, even if the user's method has caught that error.
         """
         try:
             async with asyncio.timeout(limit_s) as self._limit:
@@ -80,7 +84,10 @@ class Restart:
                     raise ended
 
     def others(self, silenced: Sequence[str]) -> list[str]:
-        """Return the nodes in `silenced`, a result of InForce.watch, without this object's own restarts."""
+        """Return the nodes that other faults have paused or taken down.
+
+        silenced: a result of InForce.watch. The restarts that this object made are subtracted from it
+        """
         return list(Counter(silenced) - Counter(self.restarted))
 
     def _begin(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> Awaitable[str]:

@@ -46,8 +46,12 @@ class CanUpgrade(CanKill, Protocol):
         """Return whether the system allows this node to return to its previous version now."""
 
     async def program(self, node: str, *, wait: bool) -> Facts:
-        """Return {"code": {checksum: path} of what its processes run, "reported": the version that it tells, or
-        None}. wait: ask again for a while if it does not answer"""
+        """Return which program a node runs: {"code": {checksum: path}, "reported": version}.
+
+        "code" lists the files that the node's processes run. "reported" is the version that the node reports, or None.
+
+        wait: retry for a while if the node does not answer
+        """
 
 
 class Upgrade(BaseNemesis):
@@ -163,7 +167,10 @@ def _why_none(way: int) -> str:
 
 
 def _proof(old: str, new: str, before: Facts, after: Facts) -> tuple[str, str]:
-    """Return (what shows that a node runs the new version, what shows that it does not); at most one is not ""."""
+    """Return (proof that the node runs the new version, reason to believe that it does not).
+
+    At least one of the two texts is empty.
+    """
     for seen, version, when in ((before, old, "before"), (after, new, "afterwards")):
         if seen["reported"] is not None and not _names(seen["reported"], version):
             return "", f"version_of said {seen['reported']!r:.60} {when}"

@@ -1,9 +1,9 @@
-"""Starts a member again with an empty data directory, as after a lost disk. Nothing tells it to join the cluster.
+"""Restarts a member with an empty data directory, as after a lost disk. The node is not told to join the cluster.
 
 The node may refuse to start, but no answer may be wrong. Two rules keep the fault within what a replicated system can
-survive. The files go only after the others have served without the node, so a majority has all that the node had
-acknowledged. And since nothing tells when a node has caught up, it counts as lost from then on, and only a minority
-may be lost.
+survive. First, the files are deleted only after the other nodes have served without the node, so a majority has
+everything that the node had acknowledged. Second, only a minority of the nodes may be lost. A wiped node counts as
+lost from then on, since there is no way to tell when it has caught up.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ class Wipe(BaseNemesis):
     lengths, gap_s = LENGTHS, GAP_S
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
-        """Draw the steps, beginning with the first node: it founds most clusters, and a run may wipe only one node."""
+        """Draw the steps, and aim the first fault at the first node.
+
+        In most systems that node bootstraps the cluster, and a run may be able to wipe only one node.
+        """
         return [
             replace(step, target="one", options={"pick": 0.0}) if step.number == first else step
             for step in super().plan(rng, setting, first)
@@ -86,7 +89,11 @@ class Wipe(BaseNemesis):
         return evidence
 
     async def undo(self, cluster: CanWipe, step: Step, begun: Evidence) -> Evidence:
-        """Start the node. If it refuses, add it as a new member, as an operator would, where the system says how."""
+        """Start the wiped node.
+
+        If the node refuses to start and the system supports membership changes, add the node as a new member, as an
+        operator would.
+        """
         (node,), force = begun.nodes, in_force(cluster)
         if "wiped" not in begun.facts:
             await cluster.start_nodes([node])
@@ -107,7 +114,11 @@ class Wipe(BaseNemesis):
 
 
 async def _choose(cluster: CanWipe, step: Step) -> Chosen:
-    """Wait until the others can be expected to serve. Choose the target, or else a node that may be lost."""
+    """Choose the node to wipe, once the other nodes can be expected to serve without it.
+
+    Use the step's target, unless wiping it would leave more than a minority of its role without data.
+    In that case, choose another node.
+    """
     force = in_force(cluster)
 
     def is_time() -> bool:
@@ -122,7 +133,10 @@ async def _choose(cluster: CanWipe, step: Step) -> Chosen:
 
 
 async def _is_served_without(cluster: CanWipe, away: Collection[str]) -> bool:
-    """Wait until another node leads and clients are served. A script has no load, and so decides that itself."""
+    """Wait until a node outside `away` leads and client operations succeed. Return False on timeout.
+
+    A scripted test has no load, so it waits only for the leader. The script must check that clients are served.
+    """
     succeeded, within_s = in_force(cluster).succeeded, PATIENCE * cluster.leader_deadline_s
 
     async def is_led() -> bool:

@@ -1,8 +1,10 @@
-"""Makes a node's clock wrong: it runs up to 5 % faster or slower, jumps by milliseconds to minutes, or flickers
-between the true time and a wrong one, as with Jepsen's strobe.
+"""Makes a node's clock wrong.
 
-For real processes this is the wall clock. Their monotonic clocks, by which timeouts should go, stay true, as they do
-when a computer's time is set. A simulated node has only one clock, by which its timers go, and which never jumps.
+The clock runs up to 5 % faster or slower, jumps by milliseconds to minutes, or alternates between the true time and a
+wrong one, like Jepsen's strobe.
+
+In real processes, only the wall clock changes. The monotonic clock, which timeouts should use, stays correct, as it
+does when a computer's time is set. A simulated node has only one clock. That clock drives its timers, and never jumps.
 """
 
 from __future__ import annotations
@@ -90,7 +92,7 @@ class Clock(BaseNemesis):
         return evidence
 
     async def heal(self, cluster: CanJump, step: Step) -> Evidence:
-        """Prove the fault by the difference between the node's clock and the true one."""
+        """Restore the node's clock, and return the evidence: how far that clock had moved away from the true time."""
         begun: Evidence | None = in_force(cluster).injected.pop(step.number, None)
         if begun is None:
             return never_injected()
@@ -116,7 +118,7 @@ class Clock(BaseNemesis):
 
 
 def _asked(step: Step) -> tuple[float, float]:
-    """Return the share by which the clock runs faster, and the milliseconds that it jumps; one of them is 0."""
+    """Return the step's clock drift as a fraction, and its clock jump in milliseconds. One of the two is 0."""
     jumps = step.target in JUMP_WEIGHTS
     return (0.0, step.options["jump_ms"]) if jumps else (step.options["share"], 0.0)
 

@@ -58,8 +58,10 @@ def _up_beside(node: str, cluster: CanKill) -> list[str]:
 
 
 async def _kill(cluster: CanKill, names: tuple[str, ...], lose_unsynced: bool) -> Facts:
-    """Kill all at once. Only control-plane nodes can lose unsynced data, since only they record what is
-    synced."""
+    """Kill all named processes at the same time.
+
+    `lose_unsynced` applies only to control-plane nodes, since only they record which data is synced.
+    """
     nodes = [name for name in names if name in cluster.nodes]
     others = [name for name in names if name not in cluster.nodes]
     killed = await asyncio.gather(

@@ -1,5 +1,8 @@
-"""Kills nodes with SIGKILL. In the simulator it often discards data that was never synced to disk, too; real
-processes lose that only with their power (power_off.py)."""
+"""Kills nodes with SIGKILL.
+
+In the simulator, a kill often also discards data that was never synced to disk. Real processes lose such data only in
+a power failure (power_off.py).
+"""
 
 from __future__ import annotations
 

@@ -36,13 +36,13 @@ LONG_MIN_TIME_S = 8.0
 
 
 class _Starts(Protocol):
-    """The part of CanKill that is needed here."""
+    """The part of the CanKill protocol that this module needs."""
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts: ...
 
 
 class _Pauses(Protocol):
-    """The part of CanPause that is needed here."""
+    """The part of the CanPause protocol that this module needs."""
 
     async def pause(self, nodes: Sequence[str]) -> Facts: ...
     async def resume(self, nodes: Sequence[str]) -> Facts: ...

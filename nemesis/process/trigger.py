@@ -1,7 +1,7 @@
-"""Kills a node right after it sends a message of one kind or saves a snapshot, and starts it again soon.
+"""Kills a node right after it sends a message of one kind or saves a snapshot, and restarts it soon afterwards.
 
-A schedule by time hardly ever hits the moment between a message and the disk write that it promises. Votes
-are sent only in elections, so links are cut for a while to cause one.
+A timed schedule hardly ever hits the moment between a message and the disk write that the message promises.
+Nodes send votes only during elections, so this nemesis cuts links for a while to cause an election.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ async def _calm(cluster: CanStir, armed: _Armed) -> None:
 
 
 def _evidence(cluster: CanStir, step: Step, facts: Facts) -> Evidence:
-    """Prove the fault by the nodes that were killed at a message and run again."""
+    """Return the fault's evidence. It is proven if the trigger killed at least one node, and killed nodes restarted."""
     fired: Sequence[Mapping[str, Any]] = facts["fired"]
     silenced = in_force(cluster).silenced
     nodes = [*dict.fromkeys(fact["node"] for fact in fired)]

@@ -1,4 +1,4 @@
-"""One attempt at one node: what its result proves, and which node to ask next."""
+"""Sends one request to one node, decides whether it may have had an effect, and chooses the node to ask next."""
 
 from __future__ import annotations
 
@@ -73,8 +73,11 @@ class Conversation:
             await self._channel.close()
 
     async def _connect(self, timeout_s: float) -> None:
-        """Wait for the connection. The request is sent only then, so a failure here proves that it had no
-        effect. After that, an error such as UNAVAILABLE proves nothing."""
+        """Wait until the connection is ready. Raises AttemptRefusedError if connecting fails or times out.
+
+        The request is sent only afterwards, so a failure to connect proves that the request had no effect.
+        Once the request is sent, an error such as UNAVAILABLE does not prove that.
+        """
         channel = await self._dialled()
         if channel.get_state(try_to_connect=True) is _READY:
             return
@@ -86,10 +89,11 @@ class Conversation:
             raise AttemptRefusedError(said) from None
 
     async def _dialled(self) -> grpc.aio.Channel:
-        """Return the channel, a new one if the last has failed.
+        """Return the gRPC channel. Open a new channel if there is none, or if the last one has failed.
 
-        A failed channel stays in TRANSIENT_FAILURE until a connection succeeds. So on the old channel this
-        attempt could not see its own connection fail."""
+        A failed channel stays in TRANSIENT_FAILURE until a connection succeeds. On such a channel, an attempt could not
+        tell a failure of its own connection from the earlier failure.
+        """
         if self._channel and self._channel.get_state() is _FAILED:
             await self._channel.close()
             self._channel = None
@@ -106,7 +110,11 @@ class Conversation:
             await channel.wait_for_state_change(state)
 
     def _judge(self, error: grpc.aio.AioRpcError) -> AttemptRefusedError | AttemptUnresolvedError:
-        """Return what the error proves. gRPC itself never uses the four codes that prove something here."""
+        """Convert a gRPC error into an exception that says whether the attempt may have had an effect.
+
+        FAILED_PRECONDITION and the codes in _REFUSALS prove that it had none. The gRPC library never produces these
+        four codes itself, so they must come from the node. Any other code leaves the outcome unknown.
+        """
         code = error.code()
         said = f"{self._node}: {code.name}: {error.details()}"
         if code is grpc.StatusCode.FAILED_PRECONDITION:
@@ -119,7 +127,7 @@ class Conversation:
 
 
 class Course:
-    """The order in which nodes are asked: the leader if one is named, otherwise all in turn."""
+    """The order in which a client asks the nodes: the leader if a node has named one, otherwise round-robin."""
 
     def __init__(self, nodes: tuple[str, ...], first: str) -> None:
         self._nodes = nodes
@@ -134,10 +142,11 @@ class Course:
         return self._nodes[(self._nodes.index(self.node) + 1) % len(self._nodes)]
 
     async def turn(self, leader: str = "") -> None:
-        """Go on to the named leader, or to the next node.
+        """Switch to the named leader, or else to the next node.
 
-        After each round through all nodes there is a pause, longer each time. Right after an election, nodes
-        may name no leader, or each other."""
+        Sleep after each round through all nodes, longer each time. The reason is that right after an election, nodes
+        may name no leader, or may name each other.
+        """
         self.node = self.after(leader)
         self._turns += 1
         if self._turns % len(self._nodes) == 0:

@@ -60,7 +60,10 @@ def _create(directory: Path) -> None:
 def _issue(
     name: str, key: IO[bytes], certificate: IO[bytes], constraints: str, *authority: IO[bytes]
 ) -> None:
-    """Create a key and its certificate. authority: the key and certificate that sign it; none: it signs itself"""
+    """Create a key and its certificate.
+
+    authority: the key and the certificate of the signing authority. Without them, the certificate is self-signed
+    """
     files = dict(zip(("-keyout", "-out", "-CAkey", "-CA"), (key, certificate, *authority), strict=False))
     command = [
         "openssl",

@@ -1,4 +1,4 @@
-"""The control plane's client. It never reports more about a request's outcome than is certain."""
+"""The control plane's client. It reports a request as done or refused only if that outcome is certain."""
 
 from __future__ import annotations
 
@@ -235,8 +235,10 @@ class Client:
             return _answer(course.node, response)
 
     async def _ask_again(self, method: str, message: Any, until: float) -> list[str]:
-        """Send a command with an unknown outcome again. Return descriptions of the results.
-        Whatever they are, the first attempt stays unresolved."""
+        """Retry a command whose outcome is unknown, and return a description of each retry's result.
+
+        The first attempt stays unresolved, whatever the retries return.
+        """
         said: list[str] = []
         while len(said) < ATTEMPTS - 1 and _now_s() < until:
             try:

@@ -1,5 +1,7 @@
-"""The content of an object, calculated from its number and size.
-So clients need not send it to workers, and know what they must read back."""
+"""The content of an object, calculated from the object's number and size.
+
+Clients therefore need not send the content to workers, and they know what a read must return.
+"""
 
 from __future__ import annotations
 

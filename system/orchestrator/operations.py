@@ -55,7 +55,10 @@ class Operations:
         await self.submit(Put(key, str(value)))
 
     async def cas(self, key: str, expected: object, new: object) -> bool:
-        """Compare and set. Raises Fail("mismatch") if the register held another value; checkers take that as a fact."""
+        """Compare and set a register.
+
+        Raises Fail("mismatch") if the register held another value. Checkers treat that error as proof of the mismatch.
+        """
         request = CompareAndSet(key, None if expected is None else str(expected), str(new))
         if not (await self.submit(request)).swapped:
             raise Fail("mismatch")

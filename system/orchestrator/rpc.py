@@ -53,8 +53,10 @@ NOT_LEADER_KEY = "not-leader-bin"
 
 
 def leader_hint(error: grpc.aio.AioRpcError) -> tuple[str, str]:
-    """Return (leader's id, its address as the refusing node dials it) from a FAILED_PRECONDITION,
-    or ("", "") if it names no leader."""
+    """Return the leader's id and address from a FAILED_PRECONDITION error, or ("", "") if it names no leader.
+
+    The address is the one at which the refusing node reaches the leader.
+    """
     metadata = error.trailing_metadata()
     value = metadata.get(NOT_LEADER_KEY) if metadata is not None else None
     if not isinstance(value, bytes):

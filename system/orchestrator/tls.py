@@ -1,7 +1,7 @@
-"""Mutual TLS between the orchestrator's processes, on if TLS_DIR names a directory with certificates
-(certificates.py).
+"""Mutual TLS between the orchestrator's processes.
 
-A certificate proves the role of a process. Servers refuse calls of other roles than their service is for.
+TLS is enabled if TLS_DIR names a directory with certificates (certificates.py). A certificate proves the role of a
+process. Each service refuses callers whose role is not allowed to use it.
 """
 
 from __future__ import annotations
@@ -66,7 +66,8 @@ def tls_from_env(env: Mapping[str, str], role: Role) -> Tls | None:
 def _shake_hands(authority: Path, key: Path, certificate: Path, role: Role) -> None:
     """Test the certificate with a handshake in memory. Raises ssl.SSLError if peers would refuse it.
 
-    They would if it has expired, is for another role, or has another authority. gRPC would only keep retrying.
+    Peers refuse a certificate that has expired, is for another role, or was signed by another authority.
+    Without this test, gRPC would only keep retrying the connection.
     """
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.load_cert_chain(certificate, key)

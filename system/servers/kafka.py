@@ -103,7 +103,10 @@ class Kafka:
         return server(node, settings, self._home)
 
     def ready(self, node: Node) -> bool:
-        """Return whether each topic has a leader, and groups have a coordinator. Asking creates what is missing."""
+        """Return whether each topic has a leader, and consumer groups have a coordinator.
+
+        These requests also make the broker create any missing topics.
+        """
         return all([has_coordinator(node), *(partitions(node, topic, create=True) for topic in self.topics)])
 
 
@@ -115,7 +118,7 @@ class Partition(NamedTuple):
 
 
 def requirements(home: str | Path = "") -> dict[str, str]:
-    """Return what a broker needs, as `requires` takes it."""
+    """Return {program or file that a broker needs: the command that installs it}, for use as `requires`."""
     libs = _libs(home)
     jar = max(libs.glob("kafka_2*.jar"), default=libs / f"kafka_2.13-{_VERSION}.jar")
     maven = "" if shutil.which("mvn") else "apt install maven && "
@@ -135,12 +138,15 @@ def server(node: Node, settings: Mapping[str, object], home: str | Path = "") ->
 
 
 def has_coordinator(node: Node, *, of_transactions: bool = False) -> bool:
-    """Return whether groups or transactions have a coordinator, by FindCoordinator v1. Asking creates their topic."""
+    """Return whether consumer groups have a coordinator. With `of_transactions`, ask about transactions instead.
+
+    This sends a FindCoordinator v1 request, which also makes the broker create the coordinator's internal topic.
+    """
     return _ask(node, 10, 1, _string("crosswind") + bytes([of_transactions]))[4:6] == b"\0\0"
 
 
 def partitions(node: Node, topic: str, *, create: bool = False) -> dict[int, Partition]:
-    """Return the partitions that have a leader, as this broker knows them, by Metadata v4."""
+    """Return the topic's partitions that have a leader, according to this broker's answer to a Metadata v4 request."""
     reply = _ask(node, 3, 4, (1).to_bytes(4) + _string(topic) + bytes([create]))
     # The topic comes last: no error, its name, whether it is internal, and the number of its partitions.
     found = re.match(rb".*\0\0" + re.escape(_string(topic)) + rb"[\0\1].{4}", reply, re.DOTALL)

@@ -50,5 +50,5 @@ class Minio:
         return Start(["env", *unset, self._minio, "server", *drives, f"--address={node.listen['s3']}"], env)
 
     def ready(self, node: Node) -> bool:
-        """Return whether it takes writes. Its port accepts before that."""
+        """Return whether the server accepts writes. An open port is not enough, since the port opens earlier."""
         return answers_ok(node.address["s3"], "/minio/health/cluster")

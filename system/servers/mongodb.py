@@ -55,7 +55,7 @@ class MongoDB:
         )
 
     def ready(self, node: Node) -> bool:
-        """Return whether it takes writes. At the first start, form the set."""
+        """Return whether the server accepts writes. At the first start, also initiate the replica set."""
         if _ask(node, hello=1).get("isWritablePrimary"):
             return True
         if _ask(node, replSetGetStatus=1).get("code") == _NOT_YET_INITIALIZED:
@@ -68,7 +68,10 @@ class MongoDB:
 
 
 def _ask(node: Node, **command: object) -> dict[str, Any]:
-    """Return the answer to a command. A driver would wait for half a second after each refused connection."""
+    """Send a command over a plain socket, and return the answer.
+
+    No driver is used, since a driver waits for half a second after each refused connection.
+    """
     import bson
 
     body = bytes(5) + bson.encode(command | {"$db": "admin"})

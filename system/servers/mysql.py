@@ -88,6 +88,6 @@ class MySQL:
         )
 
     def ready(self, node: Node) -> bool:
-        """Return whether it greets a caller. Its port accepts during recovery, too."""
+        """Return whether the server sends its greeting. An open port is not enough: it is open during recovery too."""
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
             return server.recv(4096)[4:5] == b"\x0a"

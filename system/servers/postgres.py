@@ -65,7 +65,7 @@ class Postgres:
         )
 
     def ready(self, node: Node) -> bool:
-        """Return whether it lets a user log in. Its port accepts during recovery, too."""
+        """Return whether the server lets a user log in. An open port is not enough: it is open during recovery too."""
         login = f"user\0{self.user}\0database\0postgres\0\0".encode()
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
             server.sendall(struct.pack("!IHH", 8 + len(login), 3, 0) + login + b"X\0\0\0\4")
@@ -76,7 +76,10 @@ class Postgres:
 
 
 def _free_at_exit(pid_file: Path) -> None:
-    """Have the kernel free the server's System V segment with its last process. A killed server would leave it."""
+    """Mark the server's System V shared memory segment for removal when its last process exits.
+
+    Otherwise a killed server would leave the segment behind.
+    """
     with contextlib.suppress(OSError, IndexError, ValueError):
         key, segment = map(int, pid_file.read_text().splitlines()[6].split())
         libc = ctypes.CDLL(None)
@@ -85,7 +88,7 @@ def _free_at_exit(pid_file: Path) -> None:
 
 
 def _initdb() -> Path:
-    """Return initdb: that on PATH, or else the newest where Debian and Red Hat keep it."""
+    """Return the initdb on PATH, or else the newest one in the directories where Debian and Red Hat install it."""
     if found := shutil.which("initdb"):
         return Path(found).resolve()
     kept = [path for at in ("lib/postgresql/*", "pgsql-*") for path in Path("/usr").glob(f"{at}/bin/initdb")]

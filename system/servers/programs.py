@@ -33,7 +33,10 @@ def installed_at(package: str) -> Path:
 
 
 def from_conda_forge(name: str, package: str) -> tuple[Path, str]:
-    """Return a program that Debian lacks, and the command that installs it. That needs no root and no activation."""
+    """Return the path of a program that Debian lacks, and the command that installs it from conda-forge.
+
+    The command does not need root, and the conda environment need not be activated.
+    """
     prefix = installed_at(package)
     client = find_program("micromamba", "mamba", "conda").name
     remedy = shlex.join(

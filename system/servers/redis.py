@@ -34,7 +34,7 @@ class Redis:
         ]
 
     def ready(self, node: Node) -> bool:
-        """Return whether it has loaded its data. Its port accepts before that."""
+        """Return whether the server has loaded its data. An open port is not enough, since the port opens earlier."""
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
             server.sendall(b"PING\r\n")
             return server.recv(64).startswith((b"+PONG", b"-NOAUTH"))

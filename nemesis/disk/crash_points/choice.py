@@ -75,7 +75,10 @@ class Chooser:
             tally.tried[phase, point][harm] += 1
 
     def missed(self, phase: str, wish: Wish) -> None:
-        """Stop waiting for the points that no node reached during the wait. They still count if a node reaches them."""
+        """Record that no node reached a wanted crash point in time, so that later steps do not wait for it.
+
+        A node that reaches such a point later can still be crashed there.
+        """
         self._unfinished.discard(phase)
         if phase == LOAD and not wish.point:
             self._lulls, self._since_lull = self._lulls + 1, 0
@@ -83,7 +86,10 @@ class Chooser:
             self._expected[phase] = self._lately[phase] - {wish.point}
 
     def phase(self) -> str:
-        """Return the phase whose turn it is. One that showed no point gets only every fourth turn."""
+        """Return the phase for the next crash, such as load or recovery, following the order in TURNS.
+
+        A phase that has shown no crash point is chosen only in every fourth round.
+        """
         while True:
             rounds, at = divmod(self._turn, len(TURNS))
             self._turn += 1
@@ -91,7 +97,11 @@ class Chooser:
                 return TURNS[at]
 
     def wish(self, phase: str, harms: Collection[str], rng: Random) -> Wish:
-        """Draw one of the least tried expected points. Also accept unexpected points that were not tried more often."""
+        """Choose the crash points at which nodes should stop next.
+
+        Draw one of the least tried points that nodes are expected to reach. Also accept any unexpected point that was
+        not tried more often than the drawn one.
+        """
         self._lately[phase].clear()
         tries = self._all.tries(phase, harms)
         expected = sorted(self._expected.get(phase, ()))
@@ -110,7 +120,7 @@ class Chooser:
         return Wish(point, tuple(sorted(skip - {point})), PATIENCE_S)
 
     def harm(self, phase: str, point: str, harms: Sequence[str], rng: Random) -> str:
-        """Draw a kind of crash that has had less than its share of the tries at this point."""
+        """Draw a kind of crash, among those that were tried less often at this point than their weights call for."""
         had = self._all.tried[phase, point]
         rounds = 1 + min(had[harm] // HARMS[harm] for harm in harms)
         due = [max(0, rounds * HARMS[harm] - had[harm]) for harm in harms]

@@ -126,7 +126,10 @@ class Crash:
         return replace(evidence, is_last=bool(refused))
 
     async def _excuse(self, refused: Collection[str], *, serves: bool) -> list[str]:
-        """Return the nodes that stay down after their I/O error. Raises TimeoutError if the system needs them."""
+        """Return the nodes that refuse to start after their injected I/O error, which they are allowed to do.
+
+        Raises TimeoutError if the system does not serve without these nodes.
+        """
         cluster = self._cluster
         excused = [
             node for node in self._at if node in refused or (refused and await cluster.refusals([node]))
@@ -142,7 +145,10 @@ class Crash:
         return excused
 
     def _draws(self, what: str) -> Random:
-        """Return a separate random stream for one choice, so that a replay with fewer choices draws the same."""
+        """Return a separate random generator for the choice `what`.
+
+        A replay skips some choices. With separate generators, the remaining choices still get the same values.
+        """
         return Random(f"{self._step.options['pick']}/{what}")
 
     def _with(self, node: str) -> Sequence[str]:
@@ -205,7 +211,10 @@ class Crash:
         return held
 
     async def _reach(self, nodes: Sequence[str], wish: Wish, held: dict[str, str]) -> None:
-        """Choose one of the held nodes, and let its replicas follow to its point. Disarm all others."""
+        """Choose one of the nodes that are held at a crash point, and wait for its replicas to reach the same point.
+
+        Disarm the crash points of all other nodes.
+        """
         cluster = self._cluster
         if not held:
             await cluster.leave_points(nodes)
@@ -259,12 +268,18 @@ class Crash:
         return conclude(self._hit, facts, complaints, proof)
 
     def _majority(self) -> list[str]:
-        """Draw a bare majority with the nodes that were at the point: any other node could repair them."""
+        """Draw a bare majority of the affected nodes, preferring those that were at the crash point.
+
+        Any other node could repair their data, and so hide the damage.
+        """
         order = self._draws("order").sample(self._hit, len(self._hit))
         return sorted(sorted(order, key=lambda node: node not in self._at)[: len(order) // 2 + 1])
 
     async def _start_majority(self) -> list[str]:
-        """Start a bare majority. Unless that is all nodes, let it serve alone, and return it."""
+        """Start a bare majority of the affected nodes, wait for it to serve alone, and return its nodes.
+
+        If that majority consists of all affected nodes, start them and return an empty list without waiting.
+        """
         first = self._majority()
         self._unstarted = [node for node in self._hit if node not in first]
         await self._cluster.launch(first)

@@ -31,7 +31,7 @@ class Tally:
             self.tried[row["phase"], row["point"]].update(row["tried"])
 
     def tries(self, phase: str, harms: Collection[str]) -> dict[str, int]:
-        """Return how often each point of a phase was tried with one of these harms."""
+        """Return how often each crash point of a phase was tried with one of the kinds of crash in `harms`."""
         return {
             point: sum(self.tried[phase, point][harm] for harm in harms)
             for of, point in self.seen

@@ -1,4 +1,4 @@
-"""Tasks that run as long as the node. If one fails, the node ends."""
+"""Background tasks that run for the node's whole life. If a task fails, the node exits."""
 
 from __future__ import annotations
 

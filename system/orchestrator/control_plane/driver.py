@@ -1,4 +1,4 @@
-"""The asyncio adapter around the replica: it collects inputs, flushes once a batch, and keeps the timer."""
+"""The asyncio adapter around the replica. It collects inputs, flushes once per batch, and runs the replica's timer."""
 
 from __future__ import annotations
 
@@ -104,8 +104,10 @@ class Driver:
         return await answer
 
     def _linger(self, hand_over: Callable[[int], None]) -> None:
-        """Hold a request back for LINGER_S, so that others can join it.
-        In the replica it could not wait: the next acknowledgement would flush it alone."""
+        """Delay a request by up to LINGER_S, so that later requests can join the same batch.
+
+        The request cannot wait inside the replica, since the next acknowledgement would flush it alone.
+        """
         if not self._lingering:
             self._loop.call_later(LINGER_S, self._end_linger)
         self._lingering.append(hand_over)
@@ -146,7 +148,10 @@ class Driver:
         self._arm_timer()
 
     def _arm_timer(self) -> None:
-        """Keep one timer. If the deadline moves later, the timer fires too early and is then set again."""
+        """Set the single timer, so that it fires no later than the replica's next deadline.
+
+        If the deadline has moved to a later time, the timer is left as it is. It then fires early, and is set again.
+        """
         due_ns = self.replica.next_deadline_ns
         if self._timer:
             if self._timer_ns <= due_ns:

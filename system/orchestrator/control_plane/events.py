@@ -18,14 +18,14 @@ _encode = json.JSONEncoder(separators=(",", ":")).encode  # json.dumps would cre
 
 
 class EventFile:
-    """The event log of one boot, a new file `events-0001.jsonl`, `events-0002.jsonl` … in `directory`.
+    """The event log of one boot. Each boot creates a new file in `directory`: `events-0001.jsonl`, and so on.
 
-    It is not synced, since it must survive the process but not the machine.
+    The file is not synced, since it must survive a crash of the process but not a crash of the machine.
     Raises OSError if the file cannot be written.
 
-    enabled: if not, the file stays empty and only counts the boot
-    recent_bytes: None keeps all events, as checkers need them; a size keeps the recent ones, in a file of that
-                  size and a last one, `events.old`
+    enabled:      if False, the file stays empty and only serves to count the boots
+    recent_bytes: None keeps all events, which checkers need. With a size, a file that reaches this size is renamed
+                  to `events.old` and a new file begins, so only recent events are kept
     """
 
     def __init__(

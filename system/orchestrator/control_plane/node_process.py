@@ -227,7 +227,7 @@ def _die(error: BaseException) -> NoReturn:
 
 
 def _end() -> NoReturn:
-    """End the process at once, so that nothing more leaves this node."""
+    """Exit the process at once, so that the node sends no further message."""
     sys.stdout.flush()
     os._exit(EXIT_BROKEN)
 

@@ -1,4 +1,4 @@
-"""A bounded queue that drops its oldest items. Raft repeats every message that still matters."""
+"""A bounded queue that drops its oldest items. Dropping is safe, since Raft resends every message that is needed."""
 
 from __future__ import annotations
 

@@ -10,17 +10,21 @@ from crosswind.system.orchestrator.raft.records import Record
 
 
 class Disk(Protocol):
-    """Stores the replica's records, which are numbered from 1 in each boot. A record's number is its mark.
-    Once every record up to a mark is synced, Replica.on_durable(now_ns, mark) is called; never in `write`."""
+    """The storage for a replica's records.
+
+    Records are numbered from 1 in each boot, and a record's number is called its mark. Once every record up to a mark
+    is synced, the disk calls Replica.on_durable(now_ns, mark). It never makes that call from inside `write`.
+    """
 
     def write(self, records: Sequence[Record], mark: int) -> None:
-        """Queue records, the last of which has this mark. Return at once."""
+        """Queue records for writing, and return at once. `mark` is the sequence number of the last record."""
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
-        """Save the snapshot of the state after the entry (index, term) in the background. Return at once.
+        """Start saving a snapshot of the state after the entry (index, term) in the background, and return at once.
 
-        encode: returns the data; it may be called in another thread
-        Once the snapshot is durable, Replica.on_snapshot is called. Only then it replaces the last one.
+        Once the new snapshot is durable, the disk calls Replica.on_snapshot. The old one stays valid until then.
+
+        encode: returns the snapshot's data; it may be called in another thread
         """
 
 
@@ -33,7 +37,7 @@ class Reporter(Protocol):
     """A source of commands that the leader proposes by itself."""
 
     def report(self) -> bytes | None:
-        """Return a command if one is due. A leader asks at least once between two of Raft's heartbeats."""
+        """Return a command if one is due. A leader calls this method at least once per Raft heartbeat interval."""
 
     def note_applied(self) -> None:
         """React after the state machine has applied entries or a snapshot. Every node calls this."""

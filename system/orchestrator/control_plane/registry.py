@@ -55,7 +55,7 @@ class Registry:
         self._heard_s: dict[str, float] = {}
 
     def hear(self, worker_id: str) -> None:
-        """Record a sign of life from a worker."""
+        """Record that a worker is alive now."""
         self._forget_earlier_terms()
         self._heard_s[worker_id] = self._now_s()
 

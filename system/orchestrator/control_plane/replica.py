@@ -61,8 +61,10 @@ Query = Callable[[StateMachine, int], Any]
 
 @dataclass(slots=True)
 class Status:
-    """A node's state as it may tell others.
-    It contains only what the event log shows too, so a crash takes none of it back."""
+    """The state that a node may report to others.
+
+    It contains only what the event log also shows, so a crash cannot undo anything that was reported.
+    """
 
     term: int
     role: State
@@ -143,7 +145,7 @@ class Replica:
 
     @property
     def next_deadline_ns(self) -> int:
-        """The time at which on_time is due."""
+        """Return the time at which `on_time` must be called next."""
         return self.node.next_deadline_ns
 
     @property
@@ -163,7 +165,10 @@ class Replica:
             self.node.propose(now_ns, EntryKind.COMMAND, command)
 
     def on_message(self, now_ns: int, src: str, message: Message) -> str | None:
-        """Handle a peer's message. Return None, or the reason for refusing one that no correct voter sends."""
+        """Handle a peer's message, and return None.
+
+        If no correct voter could have sent the message, refuse it and return the reason.
+        """
         try:
             self.node.on_message(now_ns, src, message)
         except MessageRefusedError as error:
@@ -171,7 +176,7 @@ class Replica:
         return None
 
     def on_durable(self, now_ns: int, mark: int) -> None:
-        """Note that every record up to `mark` has been synced."""
+        """Note that every record up to the sequence number `mark` has been synced."""
         self.node.on_durable(now_ns, mark)
 
     def on_snapshot(self, snapshot: Snapshot) -> None:
@@ -212,7 +217,10 @@ class Replica:
         )
 
     def flush(self, now_ns: int) -> None:
-        """Persist records, log events, apply entries, send messages and answer requests, in this order, as due."""
+        """Do the pending work: persist records, log events, apply entries, send messages and answer requests.
+
+        The steps run in this order.
+        """
         outputs = self.node.take(now_ns)
         if outputs.records:
             self.persist(now_ns, outputs.records, outputs.mark)
@@ -268,7 +276,7 @@ class Replica:
         self._events.flush()
 
     def _note_events(self) -> None:
-        """Write the events that are due."""
+        """Write the held events to the event log, except those that still wait for a record to become durable."""
         durable = self.node.durable_mark
         held, self._held_events = self._held_events, []
         for event in held:
@@ -290,7 +298,7 @@ class Replica:
             self._on_transition(f"{self.node.config.node_id} transitioned from {old} to {new} (term {term})")
 
     def _apply_committed(self, now_ns: int) -> None:
-        """Apply the committed entries and install the snapshot that are due."""
+        """Apply committed entries and install a leader's snapshot, once the records that they wait for are durable."""
         durable = self.node.durable_mark
         due: list[LogEntry] = []
         while self._committed and self._committed[0].after <= durable:
@@ -328,13 +336,15 @@ class Replica:
             self.save(self.applied_index, self.applied_term, self.machine.freeze())
 
     def _prepare(self, data: bytes) -> bytes:
-        """Decode a leader's snapshot and return its data. The disk's thread does this, since heartbeats must not
-        wait for a large one."""
+        """Decode a leader's snapshot in advance, keep the decoded state, and return the data unchanged.
+
+        This method runs in the disk's thread, since heartbeats must not wait while a large snapshot is decoded.
+        """
         self._prepared = data, self.machine.restored(data)
         return data
 
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
-        """Hand a snapshot to the disk. It counts once the disk reports that it is durable (on_snapshot)."""
+        """Hand a snapshot to the disk. The node uses it only after the disk reports it as durable (on_snapshot)."""
         self._saving = True
         self._new_bytes = 0
         self._disk.save(index, term, encode)

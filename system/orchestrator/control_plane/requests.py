@@ -209,7 +209,7 @@ class Requests:
 
 
 def _texts(message: Any) -> Iterator[tuple[str, str]]:
-    """Yield (name, text) for each field with a limit, those of the nested `command` included."""
+    """Yield (name, text) for each field that has a size limit, including the fields of a nested `command`."""
     for field, value in message.ListFields():
         if field.name in LIMITS_BYTES:
             yield field.name, value

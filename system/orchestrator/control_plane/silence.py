@@ -1,11 +1,13 @@
-"""The workers' silence as replicated state, so that a change of leader neither causes nor hides an offline worker.
+"""Replicates how long each worker has been silent, which is the time since its last heartbeat.
 
-The leader counts how long each worker has been silent, and reports that through the log. The next leader counts on
-from the last report. A worker cannot send a heartbeat while no node leads, so such time never uses up the
-worker's last heartbeat interval.
+As a result, a change of leader neither makes a live worker look offline nor hides a worker that is offline.
 
-It reports after each heartbeat, every 2.5 s, and four times a second while it waits for a worker. A leader that has
-just restarted does not know how long it was down, and leaves that time out.
+The leader measures each worker's silence, and reports it through the log. The next leader continues from the last
+report. A worker cannot send a heartbeat while no node leads. So time without a leader never uses up the last heartbeat
+interval before the worker counts as offline.
+
+The leader reports after each heartbeat, every 2.5 s, and four times a second while it waits for a worker. A leader that
+has just restarted does not know how long it was down, and does not count that time.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ STEP, SMALL_STEP = 0.5, 0.05
 
 
 class ReplicatedRegistry(Registry):
-    """A registry that continues the previous leader's count of silence. It becomes the replica's `reporter`."""
+    """A worker registry that takes over from the previous leader how long each worker has sent no heartbeat.
+
+    It installs itself as the replica's `reporter`.
+    """
 
     def __init__(
         self, replica: Replica, offline_after_s: float, now_s: Callable[[], float] = time.monotonic
@@ -44,13 +49,13 @@ class ReplicatedRegistry(Registry):
         replica.reporter = self
 
     def views(self) -> Iterator[WorkerView]:
-        """Yield all registered workers, ordered by id. Only a replica that `is_current` knows them."""
+        """Yield all registered workers, ordered by id. The result is reliable only if the replica `is_current`."""
         self._count()
         for view in super().views():
             yield replace(view, online=self._silent_s[view.id] < self.offline_after_s)
 
     def report(self) -> bytes | None:
-        """Return the command that reports the workers' silence, if a report is due."""
+        """Return a command that records how long each worker has sent no heartbeat; None if no report is due."""
         if not self._replica.machine.workers or self._now_s() < self._next_report_s:
             return None
         self._next_report_s = self._now_s() + min(SMALL_STEP * self._interval_s, self._stalled_s) / 4

@@ -100,7 +100,7 @@ class Wal:
         self._thread.start()
 
     def write(self, records: Sequence[Record], mark: int) -> None:
-        """Queue records, the last of which has this mark. Return at once."""
+        """Queue records for writing, and return at once. `mark` is the sequence number of the last record."""
         with self._changed:
             self._queue.append((records, mark))
             self._changed.notify()
@@ -196,7 +196,7 @@ class Wal:
         self._frames, self.length_bytes = 1, os.fstat(self._fd).st_size
 
     def _create(self, path: Path, frames: bytes) -> None:
-        """Create the log. It gets its name after its content is synced, so it is always complete."""
+        """Create the log file. It is synced under a temporary name first, so the log is never incomplete."""
         draft = path.with_suffix(".new")
         with draft.open("wb") as file:
             file.write(encode_header(self._cluster, self._node) + frames)
@@ -244,7 +244,10 @@ def recover(
 
 
 def settle(path: PurePath, recovered: Recovered, snapshot: Snapshot | None) -> Rewrite | None:
-    """Make log and snapshot fit together (Recovered.settle). Raises WalError if entries are missing."""
+    """Reconcile the recovered log with the snapshot. Return the record that must be written first, or None.
+
+    See Recovered.settle. Raises WalError if entries are missing.
+    """
     recovered.snapshot = snapshot
     try:
         return recovered.settle()

@@ -51,7 +51,7 @@ def _timed_out_is_failed(self: Client, said: str, node: str) -> Exception:
 
 
 def _know_the_last_only(self: StateMachine, index: int, command: dict[str, Any]) -> Applied:
-    """Recognise only a copy of the session's last command, not an older one that was late."""
+    """Detect only duplicates of the session's last command, so that a late copy of an older command is applied."""
     session = self.sessions.get(command["client"])
     if session is not None and command["seq"] < session.sequence:
         return Applied(index, "applied", self._execute(index, command))

@@ -53,14 +53,14 @@ def _from_the_cache(self: Log, first: int, max_entries: int, max_bytes: int) -> 
 
 
 def _believe_the_latest(self: RaftNode, progress: Progress, message: AppendEntriesReply) -> None:
-    """Take the follower's log to end where the latest acknowledgement says, though that may be an old one."""
+    """Set the follower's match index from the acknowledgement that arrived last, even if that one is outdated."""
     if message.match_index < progress.match_index:
         progress.match_index, progress.next_index = message.match_index, message.match_index + 1
     _on_acknowledged(self, progress, message)
 
 
 def _keep_the_window(self: RaftNode, progress: Progress, next_index: int) -> None:
-    """Go on counting messages as in flight that the follower has refused."""
+    """Keep counting messages as in flight after the follower has refused them."""
     inflight = deque(progress.inflight)
     _go_back(self, progress, next_index)
     progress.inflight.extend(inflight)

@@ -39,7 +39,10 @@ def _any_log_will_do(self: RaftNode, message: RequestVote) -> bool:
 
 
 def _both_or_nothing(self: RaftNode, message: RequestVote) -> bool:
-    """Refuse if the term or the index is lower, although a later term is enough."""
+    """Refuse a candidate whose last log term or last log index is lower than this node's.
+
+    Correct Raft accepts a candidate with a later last term, whatever its index.
+    """
     return message.last_log_term >= self.log.last_term and message.last_log_index >= self.log.last_index
 
 
@@ -54,7 +57,7 @@ def _candidate_is_deaf(self: RaftNode, now_ns: int, src: str, message: AppendEnt
 
 
 def _never_wait(self: RaftNode, message: Message) -> int:
-    """Let every message leave at once."""
+    """Send every message at once, without waiting until the term, the vote or the entries are durable."""
     return 0
 
 

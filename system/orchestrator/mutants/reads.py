@@ -24,13 +24,15 @@ def _confirmed_without_asking(self: RaftNode) -> int:
 
 
 def _any_answer_counts(self: RaftNode, now_ns: int, src: str, message: AppendEntriesReply) -> None:
-    """Count a reply for the newest read round, though it may answer an older message."""
+    """Count every reply as a confirmation of the newest read round, even if it answers an older message."""
     _on_append_entries_reply(self, now_ns, src, replace(message, round=self.round))
 
 
 def _read_on_lease(self: RaftNode, now_ns: int) -> None:
-    """Trust until the next check of the quorum that this node still leads, though others may have elected
-    another leader."""
+    """Serve reads without confirming leadership until the next quorum check is due.
+
+    The other nodes may have elected a new leader in the meantime.
+    """
     if self._new_reads and now_ns < self.quorum_check_due_ns:
         self.outputs.reads.extend((read_id, self.read_index()) for read_id in self._new_reads)
         self._new_reads = []

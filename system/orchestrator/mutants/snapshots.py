@@ -46,7 +46,7 @@ def _durable_at_once(self: Replica, index: int, term: int, encode: Callable[[], 
 
 
 def _freeze_late(self: StateMachine) -> Callable[[], bytes]:
-    """Look at the state only when it is encoded, which may be after newer entries."""
+    """Capture the state only when the snapshot is encoded. By then, newer entries may have been applied."""
 
     def encode() -> bytes:
         data: bytes = _freeze(self)()
@@ -56,7 +56,7 @@ def _freeze_late(self: StateMachine) -> Callable[[], bytes]:
 
 
 def _send_once(self: RaftNode, now_ns: int) -> None:
-    """Send each follower that needs a snapshot only one, though that may be lost."""
+    """Send a snapshot only once to each follower that needs it, although the snapshot may be lost."""
     for progress in self.progress.values():
         if progress.snapshot_due_ns:
             progress.snapshot_due_ns = NEVER
@@ -64,7 +64,7 @@ def _send_once(self: RaftNode, now_ns: int) -> None:
 
 
 def _send_always(self: RaftNode, now_ns: int) -> None:
-    """Send the snapshot again with each heartbeat, though it may take longer to arrive."""
+    """Resend the snapshot with each heartbeat, although its transfer may take longer than a heartbeat interval."""
     for progress in self.progress.values():
         progress.snapshot_due_ns = 0
     _broadcast_heartbeat(self, now_ns)

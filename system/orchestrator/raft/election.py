@@ -8,8 +8,11 @@ from crosswind.system.orchestrator.raft.roles import Ballot, State
 
 
 class Election(Reads):
-    """A pre-vote asks whether the node could win an election, and changes no state.
-    So a node that was isolated does not return with a higher term and depose a working leader."""
+    """The part of a Raft node that holds elections, each after a pre-vote.
+
+    A pre-vote asks whether the node could win an election, and changes no state.
+    So a node that was isolated does not return with a higher term and depose a working leader.
+    """
 
     # How many elections this node has started since it booted, without pre-votes.
     elections: int = 0

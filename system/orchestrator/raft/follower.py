@@ -31,7 +31,10 @@ class Following(Roles):
         self.send(src, self._acknowledgement(message))
 
     def on_install_snapshot(self, now_ns: int, message: InstallSnapshot) -> None:
-        """Hand out the snapshot to be saved if this node needs it. A message of an older term is ignored."""
+        """Put a leader's snapshot into the outputs to be saved, if this node needs it.
+
+        A message of an older term is ignored.
+        """
         if message.term < self.current_term:
             return
         self._follow(now_ns, message.term, message.leader_id)
@@ -39,8 +42,10 @@ class Following(Roles):
             self.outputs.snapshot = message.snapshot
 
     def on_snapshot(self, snapshot: Snapshot) -> None:
-        """Use a durable snapshot, this node's own or a leader's: install it if this node needs it.
-        Otherwise only remove entries that it contains from the log."""
+        """Handle a snapshot that has become durable, whether this node took it or a leader sent it.
+
+        Install the snapshot if this node needs it. Otherwise only remove log entries that the snapshot covers.
+        """
         self.snapshot = snapshot
         restored = self.needs(snapshot)
         if restored:
@@ -58,7 +63,9 @@ class Following(Roles):
 
     def needs(self, snapshot: Snapshot) -> bool:
         """Return whether the snapshot contains entries that this node lacks.
-        A snapshot below the commit index would take the state back."""
+
+        A snapshot at or below the commit index is never needed. Installing an older one would roll the state back.
+        """
         return snapshot.index > self.commit_index and snapshot.replaces(self.log)
 
     def _follow(self, now_ns: int, term: int, leader_id: str) -> None:
@@ -104,7 +111,10 @@ class Following(Roles):
         return None
 
     def follower_commit(self, message: AppendEntries) -> int:
-        """Return the new commit index. Entries after the message's last one may differ from the leader's."""
+        """Return the follower's new commit index: the leader's commit index, but at most the message's last index.
+
+        Later entries in this node's log may differ from the leader's, so they must not be committed.
+        """
         return min(message.leader_commit, _last_index(message))
 
     def acknowledged(self, message: AppendEntries) -> int:

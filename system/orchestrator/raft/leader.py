@@ -73,7 +73,7 @@ class Leading(Following):
         self.first_own_index = self.propose(now_ns, EntryKind.NO_OP, b"")
 
     def propose(self, now_ns: int, kind: EntryKind, command: bytes) -> int:
-        """Append an entry and return its index. `take` sends it. Raises NotLeaderError."""
+        """Append an entry and return its index. The next call of `take` sends the entry. Raises NotLeaderError."""
         if self.state is not State.LEADER:
             raise NotLeaderError(self.leader_id)
         entry = LogEntry(self.log.last_index + 1, self.current_term, kind, command)
@@ -97,8 +97,11 @@ class Leading(Following):
                 progress.inflight.append(progress.next_index - 1)
 
     def broadcast_heartbeat(self, now_ns: int) -> None:
-        """Send each follower an empty AppendEntries after the last entry sent. So it reveals lost entries.
-        Also send a snapshot to each follower that needs one."""
+        """Send each follower a heartbeat, and send a snapshot to each follower that needs one.
+
+        The heartbeat is an empty AppendEntries that follows the last entry sent. A follower that has not received that
+        entry refuses the heartbeat, which tells the leader that entries were lost.
+        """
         for peer, progress in self.progress.items():
             self._send_append(peer, progress, ())
             if progress.lacks_entries and now_ns >= progress.snapshot_due_ns and self.snapshot is not None:
@@ -141,10 +144,12 @@ class Leading(Following):
                     self._go_back(progress, progress.next_index)
 
     def _not_needed(self, index: int) -> int:
-        """Return the last index up to `index` that no follower needs after the snapshot it is being sent.
+        """Return the index, at most `index`, up to which the leader may compact its log.
 
-        Otherwise a slow follower would need another snapshot after each one.
-        There is a limit, since a follower may be down."""
+        A follower that is being sent a snapshot needs the entries after that snapshot, so the leader keeps them.
+        Otherwise a slow follower would need another snapshot after each one. The leader keeps only a limited amount,
+        since the follower may be down.
+        """
         needed = [p.snapshot_index for p in self.progress.values() if p.lacks_entries and p.snapshot_index]
         if not needed:
             return index
@@ -190,7 +195,7 @@ class Leading(Following):
             self._send_append(src, progress, ())
 
     def _go_back(self, progress: Progress, next_index: int) -> None:
-        """Probe from next_index on, or from the log's beginning if that is later."""
+        """Start probing the follower's log at `next_index`, or at the leader's first entry if that is later."""
         progress.probing = True
         progress.inflight.clear()
         progress.lacks_entries = next_index <= self.log.base_index

@@ -98,7 +98,7 @@ class Ledger:
         self._record(Rewrite(log.base_index, log.base_term, state, entries))
 
     def note_durable(self, mark: int) -> None:
-        """Note that every record up to `mark` is durable. An older mark than the last one has no effect."""
+        """Note that every record up to the sequence number `mark` is durable. An outdated mark has no effect."""
         self.durable_mark = max(self.durable_mark, mark)
         while self._unsynced and self._unsynced[0][0] <= mark:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])

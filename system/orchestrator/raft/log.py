@@ -30,7 +30,7 @@ class LogEntry:
 
     @property
     def digest(self) -> str:
-        """BLAKE2b-64 over kind and command, as 16 hex digits. Event logs identify entries by it."""
+        """Return the BLAKE2b-64 of kind and command, as 16 hex digits. Event logs identify entries by this digest."""
         if not self._digest:  # needed at least twice: on append and on apply
             text = self.kind.value.encode() + b"\0" + self.command
             object.__setattr__(self, "_digest", blake2b(text, digest_size=8).hexdigest())
@@ -38,7 +38,7 @@ class LogEntry:
 
     @property
     def row(self) -> list[int | str]:
-        """The entry in an `append` event: [index, term, kind, digest]."""
+        """Return the entry as an `append` event lists it: [index, term, kind, digest]."""
         return [self.index, self.term, self.kind.value, self.digest]
 
 
@@ -82,7 +82,7 @@ class Log:
         return tuple(self._entries[start : start + limit])
 
     def batch(self, first: int, max_entries: int, max_bytes: int) -> tuple[LogEntry, ...]:
-        """Return entries from `first` on within both limits, but at least one if there is one."""
+        """Return the entries from `first` on that fit both limits. The first is included even if it is too large."""
         entries = self.slice(first, max_entries)
         size_bytes = 0
         for count, entry in enumerate(entries):
@@ -92,7 +92,7 @@ class Log:
         return entries
 
     def before_tail(self, last: int, max_entries: int, max_bytes: int) -> int:
-        """Return the index before the longest run of entries up to `last` within both limits."""
+        """Find the longest sequence of entries that ends at `last` and fits both limits. Return the index before it."""
         index, size_bytes = last, 0
         while index > self.base_index and last - index < max_entries:
             size_bytes += len(self[index].command)
@@ -109,7 +109,7 @@ class Log:
         return self._index_if(at, term)
 
     def last_index_of(self, term: int) -> int | None:
-        """Return the index of the last entry of `term`, or None. It may be the base."""
+        """Return the index of the last entry of `term`, or None. The result may be `base_index`."""
         at = bisect_right(self._entries, term, key=_TERM) - 1
         if at < 0 and self.base_index and term == self.base_term:
             return self.base_index

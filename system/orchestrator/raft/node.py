@@ -49,7 +49,7 @@ class RaftNode(Election):
 
     @property
     def next_deadline_ns(self) -> int:
-        """The time at which on_time is due."""
+        """Return the time at which `on_time` must be called next."""
         if self.state is State.LEADER:
             return min(self.heartbeat_due_ns, self.quorum_check_due_ns)
         return self.election_due_ns
@@ -65,7 +65,7 @@ class RaftNode(Election):
             self.broadcast_heartbeat(now_ns)
 
     def on_durable(self, now_ns: int, mark: int) -> None:
-        """Note that every record up to `mark` is synced."""
+        """Note that every record up to the sequence number `mark` is synced."""
         self.note_durable(mark)
         if self.state is State.LEADER:
             self.advance_commit()
@@ -122,7 +122,10 @@ class RaftNode(Election):
 
 
 def _is_hypothetical(message: Message) -> bool:
-    """Return whether the message's term is one that no node has entered yet: in a pre-vote and its grant."""
+    """Return whether the message is a pre-vote request or a granted pre-vote.
+
+    The term in such a message is only proposed: the candidate has not entered it yet.
+    """
     if isinstance(message, RequestVote):
         return message.pre_vote
     return isinstance(message, RequestVoteReply) and message.pre_vote and message.vote_granted

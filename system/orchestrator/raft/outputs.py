@@ -12,7 +12,7 @@ from crosswind.system.orchestrator.raft.records import Record, Snapshot
 
 @dataclass(slots=True)
 class Outgoing:
-    """A message. It may leave once every record up to the mark `after` is durable."""
+    """A message to send. It may be sent once every record up to the sequence number `after` is durable."""
 
     to: str
     message: Message

@@ -9,8 +9,11 @@ from crosswind.system.orchestrator.raft.roles import State
 
 
 class Reads(Leading):
-    """A read may be answered once a majority has confirmed this leader after the read arrived.
-    The answer must come from a state that contains everything committed when the read arrived."""
+    """The part of a Raft node that serves linearizable reads.
+
+    A read may be answered once a majority has confirmed this leader after the read arrived.
+    The answer must come from a state that contains everything committed when the read arrived.
+    """
 
     _last_read_id: int = 0
     # The ids of reads without a round yet.
@@ -24,8 +27,10 @@ class Reads(Leading):
         self._read_rounds = deque()
 
     def request_read(self, now_ns: int) -> int:
-        """Return an id for the read. It appears in Outputs.reads, unless leadership is lost before.
-        Raises NotLeaderError."""
+        """Register a read, and return its id. Raises NotLeaderError.
+
+        The id appears in Outputs.reads later, unless the node loses its leadership first.
+        """
         if self.state is not State.LEADER:
             raise NotLeaderError(self.leader_id)
         self._last_read_id += 1
@@ -49,13 +54,15 @@ class Reads(Leading):
         return max(self.commit_index, self.first_own_index)
 
     def confirmed_round(self) -> int:
-        """Return the newest round that a majority has answered.
+        """Return the newest round of heartbeats that a majority has answered.
 
-        Replies repeat the round of their message, so no reply to a message from before a read counts."""
+        Each reply carries the round of the message that it answers. So a reply to a message that was sent before a read
+        arrived cannot confirm that read.
+        """
         return self.reached_by_quorum(self.round, [p.round for p in self.progress.values()])
 
     def release_reads(self) -> None:
-        """Hand out the reads of every confirmed round."""
+        """Add to Outputs.reads the reads whose round of heartbeats a majority has answered."""
         if not self._read_rounds:
             return
         confirmed = self.confirmed_round()

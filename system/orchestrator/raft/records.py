@@ -54,13 +54,14 @@ class Snapshot:
     def replaces(self, log: Log) -> bool:
         """Return whether the snapshot makes the whole log obsolete (Raft, section 7).
 
-        It does unless the log has the snapshot's last entry. Then the log has all earlier entries too,
-        and the entries after it must stay."""
+        The log is obsolete unless it contains the snapshot's last entry. A log that contains that entry also matches
+        all earlier entries, and its later entries must be kept.
+        """
         return log.term_at(self.index) != self.term
 
     @property
     def digest(self) -> str:
-        """BLAKE2b-64 over the data, as 16 hex digits. Nodes with the same state have the same digest."""
+        """Return the BLAKE2b-64 of the data, as 16 hex digits. Nodes with the same state have the same digest."""
         if not self._digest:
             object.__setattr__(self, "_digest", blake2b(self.data, digest_size=8).hexdigest())
         return self._digest

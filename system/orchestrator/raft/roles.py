@@ -88,11 +88,14 @@ class Roles(Ledger):
 
     @property
     def quorum(self) -> int:
-        """The number of voters in a majority."""
+        """Return the number of voters in a majority."""
         return len(self.config.voters) // 2 + 1
 
     def reached_by_quorum(self, own: int, others: list[int]) -> int:
-        """Return the highest number that a majority has reached. own, others: each voter's number."""
+        """Return the highest value that a majority of the voters has reached.
+
+        own: this node's value, such as a log index. others: the value of each other voter
+        """
         return sorted([own, *others], reverse=True)[self.quorum - 1]
 
     def reset_election_timer(self, now_ns: int) -> None:
@@ -133,10 +136,10 @@ class Roles(Ledger):
         self.outputs.messages.append(Outgoing(to, message, self.hold_until(message)))
 
     def hold_until(self, message: Message) -> int:
-        """Return the mark that must be durable before the message may leave.
+        """Return the sequence number of the last record that must be durable before the message may be sent.
 
-        Every message waits for term and vote. An acknowledgement of new entries waits for them too.
-        The reply to a heartbeat acknowledges only durable entries, so it never waits for entries.
+        Every message waits until term and vote are durable. An acknowledgement of new entries also waits for those
+        entries. The reply to a heartbeat acknowledges only durable entries, so it never waits for entries.
         """
         if (
             isinstance(message, AppendEntriesReply)

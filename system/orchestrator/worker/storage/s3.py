@@ -108,8 +108,10 @@ class ObjectStore:
         return await asyncio.to_thread(put)
 
     async def warm_up(self) -> None:
-        """Create the client in advance, which takes about a second. An error is ignored here: it comes again
-        with the first call."""
+        """Create the boto3 client in advance, since that takes about a second.
+
+        Errors are ignored, since the first request raises them again.
+        """
         with contextlib.suppress(StoreError):
             await self._client()
 
