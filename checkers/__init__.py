@@ -1,4 +1,4 @@
-"""The judge: checkers of a run's history and of its nodes' event logs.
+"""The checkers, which judge a run's history and its nodes' event logs.
 
 Each is a pure function from a History to a Verdict, so it judges a saved run as well as a fresh one.
 """
@@ -34,11 +34,11 @@ Checker = Callable[[History], Verdict]
 
 
 class _Entry(NamedTuple):
-    """A checker, and the runs that it judges. Its verdicts carry this name.
+    """A registered checker, and the kinds of run that it applies to. Its verdicts carry `name`.
 
-    of:         "orchestrator": it needs event logs or log indices; "simulator": also a simulated cluster;
-                "others": only systems without event logs, since other checkers learn more from these
-    on_request: only runs whose workload or nemesis names it in its `checkers`
+    of:         "orchestrator" if it needs event logs or log indices; "simulator" if it also needs a simulated cluster;
+                "others" if it is only for systems without event logs, where the more precise checkers cannot run
+    on_request: whether it runs only if a workload or nemesis lists it in its `checkers`
     """
 
     name: str

@@ -54,7 +54,10 @@ class Parser(argparse.ArgumentParser):
         self.exit(EXIT_BAD_INPUT, f"{self.prog}: {message}\n")
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
-        """Parse a command line. From here on, the output escapes what its encoding lacks, also in the help."""
+        """Parse a command line, after configuring stdout to escape characters that its encoding cannot represent.
+
+        The setting stays in effect, and also applies to the help text.
+        """
         codecs.register_error(_ESCAPE, _escaped)
         if isinstance(sys.stdout, io.TextIOWrapper):
             sys.stdout.reconfigure(errors=_ESCAPE)
@@ -66,7 +69,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def _escaped(error: UnicodeError) -> tuple[str | bytes, int]:
-    """Return a path's undecodable bytes as they were, and any other character as an escape."""
+    """Handle an output encoding error: restore a path's undecodable bytes, and escape any other character."""
     try:
         return codecs.lookup_error("surrogateescape")(error)
     except UnicodeError:
@@ -79,7 +82,7 @@ class Judged:
 
     operations: the number of invocations by clients
     verdict:    None if the input was bad
-    reason:     why the input was bad. If there is a verdict too, the memory limit ended the work
+    reason:     why the input was bad, or, if there is also a verdict, the message that the memory limit was reached
     """
 
     path: Path
@@ -231,7 +234,7 @@ def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda jud
 
 
 def prepare(options: argparse.Namespace) -> None:
-    """Check the options of the output, and set the process up for judging. Raises OptionError."""
+    """Validate the output options, and limit numpy to one thread before it is imported. Raises OptionError."""
     if options.certificate and options.format != "json":
         raise OptionError("--certificate needs --format json")
     if "numpy" not in sys.modules:
@@ -255,7 +258,7 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
 
 
 def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
-    """Add a warning for each option of searches that was given to a model without a search."""
+    """Return the verdict with a warning for each search option that was given although the model does not search."""
     from crosswind.checkers.classics import CLASSICS
 
     given = {"--time-limit/--budget": options.budget, "--certificate": options.certificate or None}
@@ -265,7 +268,10 @@ def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
 
 
 def exit_code(verdicts: Sequence[Verdict]) -> int:
-    """Return the exit code of one history's verdicts. A violation counts even if another checker has failed."""
+    """Return the exit code for the verdicts on one history.
+
+    A violation takes precedence over an internal error in another checker.
+    """
     validity = worst(verdicts)
     has_failed = any(FAILED_CHECKER in verdict.evidence for verdict in verdicts)
     return EXIT_INTERNAL if has_failed and validity is not Validity.NO else EXIT_CODES[validity]
@@ -364,7 +370,7 @@ def _lines(judged: Judged, *, explain: bool) -> Iterator[str]:
 
 
 def explanation(verdict: Verdict, history: History | None) -> Iterator[str]:
-    """Yield lines that say why, and show the operations concerned."""
+    """Yield the lines that explain a verdict: its summary, or each anomaly with the operations involved."""
     if not verdict.anomalies:
         yield f"  {verdict.summary}"
     indices = {index for anomaly in verdict.anomalies for index in anomaly.ops}

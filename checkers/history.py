@@ -80,13 +80,16 @@ class FaultWindow:
 
     @property
     def does(self) -> Declared:
-        """Return what the fault does: as its run has stored it, or else as it did in earlier releases."""
+        """Return the declared effects of the fault.
+
+        Runs of earlier releases did not store a declaration, so for these it is looked up by the fault's name.
+        """
         stored = self.declared or released(self.nemesis)
         return Declared._make(stored[name] for name in Declared._fields)
 
     @property
     def word(self) -> str:
-        """Return the fault as a plan names it: with the role or the node that it was aimed at, as "kill:api"."""
+        """Return the fault's name as a plan writes it, including any target role or node, such as "kill:api"."""
         return f"{self.nemesis}:{self.aim}" if self.aim else self.nemesis
 
 
@@ -172,8 +175,11 @@ class History:
 
 
 def order(op: Op) -> tuple[int, bool, int]:
-    """Return the sort key of a history. An invocation comes before a completion at the same time: that makes
-    the two operations concurrent, which assumes the least."""
+    """Return the key by which the operations of a history are sorted.
+
+    At equal times, an invocation comes before a completion. The two operations then count as concurrent, which is the
+    weakest assumption about their order.
+    """
     return (op.time_ns, op.type != "invoke", op.index)
 
 
@@ -183,8 +189,10 @@ def in_order(ops: Iterable[Op]) -> list[Op]:
 
 
 def _pair(ops: list[Op]) -> list[Call]:
-    """Pair invocations and completions of each process in order of index, since a process has one operation
-    at a time."""
+    """Pair each invocation with the next completion of the same process, and return the calls.
+
+    Operations are matched in order of index, which works because a process runs one operation at a time.
+    """
     pending: dict[Any, Op] = {}
     retired: dict[Any, Op] = {}
     calls: list[Call] = []

@@ -1,4 +1,4 @@
-"""Time limits on a host that may be slow itself: how much of a delay is the host's."""
+"""Checks time limits while allowing for delays that the host running the test caused itself."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from enum import Enum
 
 
 class Met(Enum):
-    """The outcome of a time limit. HOST_TOO_SLOW: it was missed, but this host was itself late by more than the
-    limit, so the system may not be to blame."""
+    """The result of checking a time limit.
+
+    HOST_TOO_SLOW means that the limit was missed, but the host itself stalled for longer than the limit, so the system
+    under test may not be at fault.
+    """
 
     IN_TIME = "in time"
     LATE = "late"
@@ -16,9 +19,11 @@ class Met(Enum):
 
 
 def lag_within(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int) -> int:
-    """Return how long the host was late between start_ns and end_ns. Each (time_ns, lag_ns) is a timer or
-    disk sync that was due at time_ns - lag_ns and happened at time_ns. Time that several of them cover counts
-    once."""
+    """Return for how many nanoseconds the host was stalled between start_ns and end_ns.
+
+    Each (time_ns, lag_ns) in `lag` is a timer or disk sync that was due at time_ns - lag_ns and happened at time_ns.
+    Overlapping delays are counted once.
+    """
     waited_ns, counted_ns = 0, start_ns
     for due_ns, over_ns in sorted((at - late, at) for at, late in lag):
         until_ns = min(over_ns, end_ns)
@@ -36,10 +41,12 @@ def only_too_slow(unknown: Sequence[str]) -> bool:
 
 
 def judge(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int, bound_ns: int) -> Met:
-    """Judge something that started at start_ns and happened at end_ns, or had not happened by then.
+    """Return whether a wait from start_ns to end_ns met the time limit `bound_ns`.
 
-    The limit is extended by the host's lag in that time, but at most doubled. If it took longer, it was late;
-    but if the lag was longer than the limit, the host was too slow to tell."""
+    end_ns is when the awaited event happened, or a time at which it still had not happened.
+    The limit is extended by the host's lag during the wait, but at most doubled. If the wait exceeds that too, the
+    result is LATE, or HOST_TOO_SLOW if the lag alone was longer than the limit.
+    """
     took_ns = end_ns - start_ns
     if took_ns <= bound_ns:
         return Met.IN_TIME

@@ -72,7 +72,7 @@ from crosswind.checkers.words import count, listed, shown
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The limits and options given to a judge. The options are a subset of those that it takes."""
+    """The limits and options for one call of a Judge. It has only options that this Judge supports."""
 
     limits: Limits
     options: dict[str, Any] = field(default_factory=dict)
@@ -80,15 +80,15 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Judge:
-    """One way to judge a history.
+    """The checker for one model, with a description of the histories that it accepts.
 
-    judge:    raises HistoryError for a history of another kind
-    options:  the names of the options it takes, of OPTIONS
-    commands: operations whose value is an argument, which some clients record in the completion only
-    observes: whether an acknowledged operation could have contradicted the others
+    judge:    the function that checks a history; raises HistoryError for a history of another kind
+    options:  the names in OPTIONS that it supports
+    commands: the operations whose value is an argument, which some clients record in the completion only
+    observes: returns whether a call's result could have revealed a violation
     takes_tables: whether it works on the columns of a Table; other judges get a list of operations
-    returns:  what the result of a client's method means, by the name of the operation
-    needs_values: whether a history without any argument or result shows nothing
+    returns:  maps an operation's name to the function that interprets the result of a client's method
+    needs_values: whether the verdict is vacuous if the history has no arguments and no results
     """
 
     name: str
@@ -189,7 +189,7 @@ def judge_of(model: str | Model) -> Judge:
 
 
 def refused_options(judged: Judge, options: Mapping[str, Any]) -> str | None:
-    """Return why the judge cannot be asked with these options, in one line."""
+    """Return a one-line error if an option is unknown or the judge does not support it; otherwise None."""
     for name, value in options.items():
         if name not in OPTIONS:
             return f"no option {name!r}; expected one of {', '.join(OPTIONS)}"
@@ -204,7 +204,7 @@ def _is_given(name: str, value: Any) -> bool:
 
 
 def _judged(judged: Judge, history: History, request: Request) -> Verdict:
-    """Judge a history in the order it has."""
+    """Prepare and judge a history in its current order of operations, and add hints and warnings to the verdict."""
     plain = without_versions(history) if judged.name in ("register", "cas-register") else history
     complete, left_open = with_arguments(with_nil_recorded(plain), judged.commands)
     try:
@@ -245,7 +245,7 @@ def _judged(judged: Judge, history: History, request: Request) -> Verdict:
 
 
 def _if_unrecorded(judged: Judge, history: History, verdict: Verdict) -> Verdict:
-    """Return the verdict, or a vacuous one that explains it if the history's values were not recorded."""
+    """Return the verdict, or a vacuous verdict with an explanation if the history's values were not recorded."""
     if not judged.needs_values or "ok" not in history.distinct("type"):
         return verdict
     # Where no operation takes an argument, nil can be a true answer: nothing was there.
@@ -282,7 +282,7 @@ def _is_wrong_with_any(judged: Judge, history: History, crashed: Sequence[Call],
 
 
 def _parts(done: Op | None) -> Iterator[Any]:
-    """Yield a completion's value, and what is in it if it is a list or a pair of a key and a list."""
+    """Yield the value of a successful completion, and the items of lists nested in it up to two levels deep."""
     values = [done.value] if done is not None and done.type == "ok" else []
     for _ in range(3):
         yield from values
@@ -290,7 +290,10 @@ def _parts(done: Op | None) -> Iterator[Any]:
 
 
 def _invoked_with(op: Op, argument: Any) -> Op:
-    """Return an invocation with an argument. A compare-and-set that crashed can have done what a write does."""
+    """Return a copy of a crashed invocation with `argument` filled in.
+
+    A compare-and-set becomes a write, since with an unknown argument it may have had the effect of any write.
+    """
     value = argument if op.value is None else [op.value[0], argument]
     return replace(op, f="write" if op.f == "cas" else op.f, value=value)
 
@@ -325,7 +328,7 @@ def _other_readings(judged: Judge, history: History, request: Request, verdict: 
 
 
 def _absences(judged: Judge, history: History, request: Request) -> Iterator[str]:
-    """Yield a warning if an error says that a key did not exist when it must have."""
+    """Yield a warning if an operation failed with "key not found" at a time when the key must have existed."""
     if judged.name not in ("register", "cas-register", "kv") or not has_absences(history):
         return
     keyed = is_keyed(LINEAR_MODELS[judged.name], history.paired, request.options.get("keyed"))
@@ -342,7 +345,10 @@ def _instead(verdict: Verdict, valid: Validity, summary: str) -> Verdict:
 
 
 def _in_both_orders(judged: Judge, history: History, request: Request, by_lines: Verdict) -> Verdict:
-    """Judge by time, too, what was judged in the order of the lines, since the two contradict each other."""
+    """Judge the history again in order of time, and combine the result with the verdict for the order of lines.
+
+    This is for files whose times contradict the order of their lines. If the verdicts differ, the result is unknown.
+    """
     assert history.by_time is not None  # or there is one order only
     back = history.facts["lines_back"]
     warning = (

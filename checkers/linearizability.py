@@ -58,7 +58,7 @@ def linearizability(history: History) -> Verdict:
 
 
 def _together(verdicts: Sequence[Verdict]) -> Verdict:
-    """Join the verdicts on lists and on registers into one. A vacuous one counts only if both are."""
+    """Combine the verdicts on lists and on registers. The result is vacuous only if both verdicts are vacuous."""
     worst_ = worst([verdict for verdict in verdicts if verdict.valid is not Validity.VACUOUS] or verdicts)
     return Verdict(
         NAME,
@@ -78,12 +78,14 @@ def linearizable(
     nil_is_unrecorded: bool = False,
     initial: Any = None,
 ) -> Verdict:
-    """Decide whether each object's operations have an order that explains them. Verdict.certificate has
-    the orders, as indices of invocations.
+    """Decide whether the operations on each object are linearizable.
 
-    initial: the first state, where it is not the model's; of many objects also a dict with that of some keys
+    For a YES, Verdict.certificate has each object's linearization, as indices of invocations.
 
-    Raises HistoryError for calls that the model does not know, and for a state that it cannot have."""
+    initial: an initial state that replaces the model's. With several objects, it may be a dict with a state per key
+
+    Raises HistoryError for calls that the model does not know, and for an initial state that it cannot have.
+    """
     split = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
     by_key = {key: _judge_object(model, split, key, initial, limits) for key in split.calls}
     judged = [one for key in split.in_order() if (one := by_key[key]) is not None]
@@ -177,7 +179,10 @@ def _judge_object(
 
 
 def decide(model: Model, operations: Sequence[Operation], limits: Limits) -> Decision:
-    """Decide one object's operations, which are in order of invocation and without crashed reads."""
+    """Decide whether one object's operations are linearizable, by the model's own algorithms or else by a search.
+
+    The operations must be in order of invocation, and must not include crashed reads.
+    """
     for algorithm in model.algorithms:
         decision = algorithm(operations)
         if decision is not None:
@@ -186,8 +191,11 @@ def decide(model: Model, operations: Sequence[Operation], limits: Limits) -> Dec
 
 
 def starting_at(model: Model, initial: Any) -> Model:
-    """Return the model with another initial state; None: its own; UNKNOWN: one that the history does not
-    tell. Raises HistoryError if the model cannot start so."""
+    """Return a copy of the model that starts in the state `initial`.
+
+    None keeps the model's own initial state. UNKNOWN means that the initial value is not known, which only registers
+    support. Raises HistoryError if the model cannot start in the given state.
+    """
     if initial is None:
         return model
     if initial is UNKNOWN:
@@ -237,7 +245,10 @@ def _core(
 
 
 def _earliest_first(wrong: Sequence[_Judged], each_s: float) -> list[_Judged]:
-    """Sort objects by the time at which they became invalid, as far as a verdict can name them."""
+    """Sort the invalid objects by the time at which they became invalid.
+
+    Only as many objects as a verdict can report are sorted exactly. The others follow at the end.
+    """
     named = ANOMALIES_NAMED + _CORES  # a second judge may refute the cores
     timed: list[tuple[float, int]] = []
     later = []
@@ -262,9 +273,10 @@ def _showed_at(one: _Judged, limits: Limits) -> float:
 def _anomaly(
     message: str, kind: str, core: Sequence[Operation], refused: Call | None, calls: Calls
 ) -> Anomaly:
-    """Return an anomaly, dated at the last invocation among the operations that its message names.
+    """Return an anomaly whose time is the last invocation among the operations that its message names.
 
-    The core's other operations may only show that nothing later explains the violation.
+    The counterexample's other operations are ignored for the time, because they may be there only to show that nothing
+    later explains the violation.
     """
     indices = [operation.index for operation in core]
     named = {*map(int, re.findall(r"#(\d{1,15})\b", message))}.intersection(indices)
@@ -312,10 +324,11 @@ def _is_list_read(call: Call) -> bool:
 
 
 def _altered_writes(judged: Sequence[_Judged]) -> list[Anomaly]:
-    """Return the writes whose answer names another value than the one that was to be written.
+    """Return an anomaly for each write that was acknowledged with a different value than it was asked to write.
 
-    An answer of another kind, or "OK", only says that it happened. So do several answers if most are other values:
-    they are revisions."""
+    A result of another type, or "OK", is only an acknowledgement, and is not compared. If more than one result differs,
+    and they are the majority, the results are taken to be revision numbers and nothing is reported.
+    """
     if 1 < sum(len(one.altered) for one in judged) > sum(one.echoes for one in judged) / 2:
         return []
     return [

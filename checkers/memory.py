@@ -1,7 +1,8 @@
 """A limit on the resident memory of a whole command.
 
-A timer looks at the memory while the process computes. A limit of the kernel would count address space, of which
-libraries reserve much more than they use, and would fail allocations in code that does not expect it.
+A timer checks the memory while the process computes. An operating system limit is not used, for two reasons. It would
+count address space, of which libraries reserve much more than they use. It would also make allocations fail in code
+that does not expect that.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ _SHARE = 0.95
 
 
 class MemoryLimit(BaseException):
-    """The limit was reached. Like KeyboardInterrupt it is raised anywhere, and is no failure of that code."""
+    """Raised when the memory limit is reached.
+
+    Like KeyboardInterrupt, it can be raised at any point, and does not indicate a bug in the interrupted code.
+    """
 
 
 class _Guard:

@@ -16,7 +16,7 @@ NEMESIS = "nemesis"
 
 
 class Unordered(list[Any]):
-    """The members of a file's set of two or more. They are sorted, but that order means nothing."""
+    """A set with two or more members, read from a file. It is stored as a sorted list, whose order has no meaning."""
 
     __slots__ = ()
 
@@ -25,12 +25,12 @@ class Unordered(list[Any]):
 
 
 def is_list(value: Value) -> TypeGuard[Sequence[Any]]:
-    """Return whether a value has elements in an order."""
+    """Return whether a value is a list or a tuple, and not a set stored as an Unordered list."""
     return isinstance(value, (list, tuple)) and type(value) is not Unordered
 
 
 class NamedProcess(int):
-    """The number of a process that its file calls otherwise. Messages show the file's name for it."""
+    """A process number that also remembers the process' original name in the file. Messages show that name."""
 
     name: str
 

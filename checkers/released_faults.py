@@ -1,4 +1,4 @@
-"""Declarations for the faults of releases up to 0.4.0, whose runs stored only names. No new fault belongs here."""
+"""Declarations for the faults of releases up to 0.4.0, whose runs stored only the names. Do not add new faults."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _HARMING = {
 
 
 def released(name: str) -> dict[str, Any]:
-    """Return what a run of today would have stored about a fault."""
+    """Return the declaration of a fault from an earlier release, in the form in which current runs store it."""
     harms = [harm for harm, names in _HARMING.items() if name in names]
     return {
         "harms": harms if harms or name == "maintenance" else ["unknown"],

@@ -16,7 +16,10 @@ class Deletes(TypedDict):
 
 
 class RunFacts(TypedDict, total=False):
-    """Any fact may be missing: the run may have ended early, or be of an earlier release or another tool."""
+    """The metadata of a run that checkers and reports use, in addition to its operations.
+
+    Any key may be missing, because the run may have ended early, or may come from an earlier release or another tool.
+    """
 
     # What was tested.
     system: str  # only if it is not the orchestrator

@@ -24,9 +24,10 @@ def workloads_of(history: History) -> list[str]:
 
 
 def part_of(history: History, workload: str) -> History:
-    """Return the history that one workload would have left alone: its operations, its facts and all faults.
+    """Return one workload's part of a shared history, as if it had run alone.
 
-    Operations keep their indices."""
+    The part has that workload's operations and facts, and all faults. Operations keep their indices.
+    """
     kept: dict[str, History] = vars(history).setdefault("_parts", {})
     if workload not in kept:
         prefix = prefix_of(workload)
@@ -42,7 +43,7 @@ def part_of(history: History, workload: str) -> History:
 
 
 def whole_of(history: History) -> History:
-    """Return the history of which this one is a workload's part, or else this one."""
+    """Return the full history that `part_of` took this history from, or the history itself if it is not a part."""
     whole: History = vars(history).get("_whole", history)
     return whole
 

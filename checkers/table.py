@@ -22,10 +22,11 @@ def grows(numbers: Sequence[int]) -> bool:
 
 
 class Table(Sequence[Op]):
-    """Operations, with a column for each of FIELDS. An Op is made each time that it is asked for. Equal values may be
-    one object.
+    """A sequence of operations, stored as one column for each of FIELDS.
 
-    ends: the row of the completion for each row of an invocation, if the reader has paired them
+    Each access creates a new Op. Operations with equal values may share one value object.
+
+    ends: for each row of an invocation, the row of its completion; None if the reader has not paired them
     """
 
     def __init__(self, columns: Iterable[Sequence[Any]], ends: Sequence[int] | None = None) -> None:
@@ -127,7 +128,10 @@ class Calls(Sequence[Call]):
 
 
 def _ends(table: Table) -> Sequence[int] | None:
-    """Return Table.ends, if each process takes turns at invoking and completing, by row and by index alike."""
+    """Compute Table.ends by pairing invocations with completions.
+
+    Return None unless each process alternates between the two, both in order of rows and in order of indices.
+    """
     ends = array("i", [0]) * len(table)
     indices, processes, types, fs = table.columns("index", "process", "type", "f")
     latest: dict[Any, int] = {}

@@ -31,9 +31,10 @@ _WORST_FIRST = (Validity.NO, Validity.UNKNOWN, Validity.VACUOUS, Validity.YES)
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """Operation `source` comes before `target`, both indices (Op.index).
+    """A dependency that orders the operation `source` before `target`. Both are given by their Op.index.
 
-    relation: ww, wr, rw, process or realtime (Adya's names), with the key, such as "rw x"; why: in words
+    relation: ww, wr, rw, process or realtime (Adya's names), followed by any key, such as "rw x"
+    why:      an explanation in plain English
     """
 
     source: int
@@ -125,8 +126,11 @@ def conclude(
     evidence: dict[str, Any] | None = None,
     warnings: Sequence[str] = (),
 ) -> Verdict:
-    """Return a verdict: no if there are anomalies, else unknown or vacuous if there are reasons for it, else
-    yes with the summary."""
+    """Build a verdict from a checker's findings.
+
+    The verdict is no if there are anomalies. Otherwise it is unknown if `unknown` has reasons, or else vacuous if
+    `vacuous` has reasons. Otherwise it is yes, with `summary` as its summary.
+    """
     evidence = dict(evidence or {})
     if anomalies:
         evidence["anomalies"] = dict(sorted(Counter(anomaly.kind for anomaly in anomalies).items()))

@@ -1,4 +1,4 @@
-"""The simple judges of Jepsen's own workloads, each a pure function of what the clients saw."""
+"""The simple checkers of Jepsen's standard workloads. Each is a pure function of the clients' history."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from crosswind.checkers.verdict import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Classic:
-    """One of the classic checkers, and the operations that its histories hold.
+    """A checker for one of Jepsen's standard workloads, and the operations that it accepts.
 
-    judge:    (history, **options) -> Verdict; raises HistoryError where the history is not of its kind
+    judge:    (history, **options) -> Verdict; raises HistoryError for a history of another workload
     commands: the operations whose value is an argument, which some clients record in the completion only
-    answers:  all other operations; if empty, the judge looks at the values instead of the names
-    options:  the names in judging.OPTIONS that it takes; all have a default
-    returns:  the operations that carry an answer, each with what the result of a client's method means
-    others:   what that result means for any other operation
+    answers:  all other operations; if empty, the checker goes by the values and ignores the names
+    options:  the names in judging.OPTIONS that it accepts; all have a default
+    returns:  maps each operation that has a result to a function that interprets the result of a client's method
+    others:   the function that interprets the result of any other operation
     """
 
     name: str
@@ -42,7 +42,7 @@ class Classic:
 
     @property
     def functions(self) -> frozenset[str]:
-        """Return the operations that the judge knows; none if it does not look at their names."""
+        """Return the names of the operations that the checker accepts; an empty set if it ignores the names."""
         return self.commands | self.answers if self.answers else frozenset()
 
 

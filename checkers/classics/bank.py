@@ -31,13 +31,13 @@ def bank(
     initial: Any = None,
     negative_balances: bool = False,
 ) -> Verdict:
-    """Judge by the sum of all balances.
+    """Check that the balances in every read add up to the same total.
 
-    initial: the balances at the beginning, as a read returns them; they give total and accounts
-    total, accounts: by default those of the run's facts ("total_amount", "accounts"), or else those of the
-    first complete read, with the accounts that transfers name
+    initial: the initial balances, in the form that a read returns. They determine `total` and `accounts`
+    total, accounts: the expected sum and accounts. By default they come from the run's facts ("total_amount",
+        "accounts"), or else from the first complete read and from the accounts that transfers name
 
-    Raises HistoryError if a read has no balances, or a balance is no number.
+    Raises HistoryError if a read has no balances, or if a balance is not a number.
     """
     if initial is not None:
         balances = _balances(initial)
@@ -163,7 +163,7 @@ def _in_use(calls: list[Call], reads: list[_Read]) -> Iterator[str]:
 
 
 def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | None:
-    """Return the most serious error of a read, in Jepsen's order."""
+    """Return the most serious anomaly of a read, ranked as in Jepsen's bank test, or None if the read is correct."""
     op = read.invoke
     strange = sorted(read.balances.keys() - books.accounts)
     below = sorted(name for name, balance in read.balances.items() if balance is not None and balance < 0)
@@ -187,7 +187,10 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
 
 
 def _unmoved(reads: list[_Read], moved: list[Call]) -> list[str]:
-    """Return a warning if no read shows the effect of a transfer: a bank that drops them all keeps its sum."""
+    """Return a warning if no read shows the effect of any transfer.
+
+    A bank that drops all transfers also keeps its total, so it would pass the check.
+    """
     if not reads or any(read.balances != reads[0].balances for read in reads):
         return []
     between = sum(

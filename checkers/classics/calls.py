@@ -1,4 +1,4 @@
-"""Helpers of the classics: which operations happened, in what order, and whether two values are equal."""
+"""Helpers for the checkers in this package: which operations happened, in what order, and which values are equal."""
 
 from __future__ import annotations
 

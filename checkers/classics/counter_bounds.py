@@ -48,7 +48,7 @@ def counter_bounds(history: History) -> Verdict:
 
 
 def amount_of(op: Op) -> int:
-    """Return by how much an operation changes the counter. An increment or a decrement without a number is one."""
+    """Return by how much an operation changes the counter. An increment or decrement without a value counts as 1."""
     by = 1 if op.value is None and op.f != "add" else whole_number(op)
     return -by if op.f == "decrement" else by
 
@@ -61,7 +61,10 @@ class _Read:
     high: int
 
     def anomaly(self, adds: Sequence[Call]) -> Anomaly:
-        """Return the anomaly of a read that is out of bounds. It lists the additions started by then, if few."""
+        """Return the anomaly for a read that is out of bounds.
+
+        It also lists the additions that started before the read completed, if there are only a few.
+        """
         if self.value < self.low:
             bound, kind = f"at least {self.low} must have been counted", "below-bounds"
         else:
@@ -74,8 +77,11 @@ class _Read:
 
 
 def _bounded_reads(history: History, calls: list[Call]) -> list[_Read]:
-    """Return the reads with their bounds: the sums of additions that are certain and that are possible,
-    separately for positive and negative ones."""
+    """Return each read with the lowest and the highest value that it may have returned.
+
+    The bounds come from the additions that certainly happened and those that may have happened. Positive and negative
+    amounts are summed separately.
+    """
     steps: list[tuple[Op, Call]] = [(call.invoke, call) for call in calls]
     steps += [(call.completion, call) for call in calls if call.completion is not None]
     certain_up = certain_down = possible_up = possible_down = 0

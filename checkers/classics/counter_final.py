@@ -1,7 +1,7 @@
-"""Counters that converge: every final read is the sum of the acknowledged additions and of some that crashed.
+"""Eventually consistent counters: each final read counts all acknowledged additions, and any subset of crashed ones.
 
-After Maelstrom's g-counter and pn-counter. Earlier reads may return anything. If a history marks no final reads,
-they are the reads with which processes ended, as far as these started after all additions.
+This follows Maelstrom's g-counter and pn-counter. Earlier reads may return anything. If a history marks no final reads,
+a read counts as final if it is the last operation of its process and started after all additions.
 """
 
 from __future__ import annotations
@@ -89,7 +89,10 @@ def _final_reads(history: History, calls: Sequence[Call], last_change: Op | None
 
 
 def _explained(value: int, read: Op, done: Op, adds: Sequence[tuple[Call, int]]) -> tuple[bool | None, str]:
-    """Return whether the read can have returned this value (None: not known), and what was expected."""
+    """Return whether the read can have returned `value`, and a description of the expected sum.
+
+    The first item is None if there are too many possible sums to try.
+    """
     certain, optional = 0, []
     for call, amount in adds:
         if call.type == "ok" and precedes(_last_heard(call), read):

@@ -1,7 +1,7 @@
 """Latency: how many operations there were and how long they took, overall and during each fault.
 
-`latency` compares them with a limit. Operations that crashed count there: they took longer than the client
-waited.
+The checker `latency` compares the latencies with a limit. It includes crashed operations, which took at least as long
+as their client waited.
 """
 
 from __future__ import annotations
@@ -54,10 +54,11 @@ def latencies(history: History) -> list[Latency]:
 
 
 def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdict:
-    """Judge whether this share of each function's operations succeeded within the limit.
+    """Check that, for each function, the fraction `share` of its operations succeeded within `bound_ms`.
 
-    Failed operations do not count. Crashed ones count as never answered; if the result depends on them, and
-    their clients waited no longer than the limit, the verdict is unknown."""
+    Failed operations are ignored, and crashed ones count as never answered. The verdict is unknown if it depends on
+    crashed operations whose clients gave up before the limit.
+    """
     calls = list(history.calls())
     _, end_ns = _span(history) if calls else (0, 0)
     anomalies, unknown, worst_ms = [], [], 0.0
@@ -89,8 +90,10 @@ def latency(history: History, *, bound_ms: float, share: float = 0.99) -> Verdic
 
 
 def quantile(ordered: Sequence[float], share: float) -> float:
-    """Return the nearest rank: the smallest value that at least this share of the values does not exceed.
-    There must be one value or more."""
+    """Return a quantile of a sorted, non-empty list by the nearest-rank method.
+
+    That is the smallest value that is greater than or equal to at least the fraction `share` of the values.
+    """
     return ordered[max(0, math.ceil(len(ordered) * share) - 1)]
 
 

@@ -1,31 +1,32 @@
 """Append-only logs with offsets, such as the partitions of Kafka or Redpanda.
 
-After Jepsen's Kafka workload. Operations are lists of micro-operations, all `send`, all `poll`, or `txn` with
-both: ["send", key, value] is acknowledged as ["send", key, [offset, value]], the offset nil where the client
-did not learn it, and ["poll"] as ["poll", {key: [[offset, value] …]}]. The values of a log must be different.
-A poll goes on where the process' last poll of the log ended, until the process assigns itself logs anew. A
-process that subscribes may be given other logs at any time, even within a transaction, so only what one of its
-polls returned has an order. An assign of {key: offset} also says where its polls begin, and a subscribe of
-{"group": name} which group they are for (log_groups.py). Where members compete for single records, not even one
-poll has an order, unless no record is ever delivered again. An operation is a transaction: if one record of a
-crashed one was polled, all of its records are in their logs.
+This follows Jepsen's Kafka workload. An operation is a list of micro-operations: all `send`, all `poll`, or a `txn`
+with both. ["send", key, value] is acknowledged as ["send", key, [offset, value]], where the offset is nil if the client
+did not learn it. ["poll"] is acknowledged as ["poll", {key: [[offset, value] …]}]. The values of a log must be unique.
+Every operation is a transaction: if one record of a crashed operation was polled, all of its records were stored.
 
-  lost        an acknowledged record at or below the highest offset that was polled of its key was never
-              polled. Where a poll crashed, which may have returned it, this is certain only if a process
-              polled what is before and what is after it
-  conflict    two values at one offset, or one value at two: the log has more than one version, or stored a
-              record twice
-  reordered   a poll returned offsets that do not grow, or went back to before the process' last poll; or a
-              record has a smaller offset than one that was acknowledged before it was sent, or that the same
-              operation sent before
-  skipped     a process' polls left out a record between two that they returned, which others did poll
-  unexpected  a record that no send brought, or one that is recorded as failed, or polled before it was sent
+A poll continues where the process' previous poll of that log ended, unless the process has run an `assign` since.
+An assign of {key: offset} also says where the next poll begins. A process that subscribes may be given other logs at
+any time, even within a transaction, so the order of its records is checked only within each poll. A subscribe of
+{"group": name} joins a consumer group (log_groups.py). If the members of a group compete for single records, even the
+order within one poll is checked only if records are never redelivered.
+
+  lost        an acknowledged record was never polled, although polls of its key reached its offset or a higher one.
+              A crashed poll may have returned the record. So if a poll crashed, the loss is certain only if one
+              process polled the records before and after it
+  conflict    one offset has two values, or one value has two offsets: the log has more than one version, or stored
+              a record twice
+  reordered   a poll returned offsets that do not increase, or went back before the process' previous poll. Or a
+              record has a smaller offset than one that was acknowledged before it was sent, or than one that the
+              same operation sent earlier
+  skipped     a process' polls jumped over a record that other polls returned
+  unexpected  a polled record was never sent, its send is recorded as failed, or it was polled before it was sent
   precommitted-read, G1c, G1c-realtime
-              a transaction polled its own send, or transactions polled one another's in a cycle (log_cycles.py)
+              a transaction polled its own send, or transactions polled each other's sends in a cycle (log_cycles.py)
 
-Offsets may have gaps, since transactions take offsets, too. What is above the highest polled offset may not
-have been polled yet: the evidence counts it as `unpolled`, and the verdict warns. A record whose offset the client
-did not learn is below all that were sent after its acknowledgement.
+Offsets may have gaps, since transactions use up offsets too. Records above the highest polled offset may simply not
+have been polled yet. The evidence counts them as `unpolled`, and the verdict has a warning. If the client did not learn
+a record's offset, the record still precedes all records that were sent after its acknowledgement.
 """
 
 from __future__ import annotations
@@ -123,19 +124,18 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
 
 @dataclass(slots=True)
 class _Log:
-    """One key's log. Values are kept by identity, with the operation that told of them.
+    """The records of one key's log. Values are indexed by their `identity`.
 
-    sent:         every value that a send may have brought, with its invocation
-    refused:      values of sends that failed or were aborted. errors: why
-    stored:       the offsets of records that are certainly in the log, None where the client did not learn it
-    done:         the completions of acknowledged sends
-    repeated:     values that were sent more than once
-    polled:       the first poll that returned a value, by value
-    at:           what was told to be at an offset: {offset: {value: operation}}
-    shown:        the values themselves
-    gaps:         offsets that followed each other in one process' polls, with offsets between them, and the two
-                  operations
-    replayed:     the highest offset up to which one process polled the log from offset 0
+    sent:     for each value that may have been sent, the invocation of its send
+    refused:  for each value whose send failed or was aborted, the invocation; `errors` has the reasons
+    stored:   the offsets of the records that are certainly in the log; None if the client did not learn the offset
+    done:     the completions of acknowledged sends
+    repeated: the values that were sent more than once
+    polled:   for each value, the first poll that returned it
+    at:       the values that sends and polls reported at each offset: {offset: {value: operation}}
+    shown:    the original value for each identity
+    gaps:     each jump in one process' polls: the offsets before and after it, and the two operations
+    replayed: the highest offset up to which one process polled the log from offset 0
     """
 
     key: Any
@@ -196,14 +196,17 @@ class _Log:
             yield self._anomaly("unexpected", f"{told} before {named(sent)} sent it", op, sent)
 
     def missing(self, highest: int) -> Iterator[tuple[Hashable, int]]:
-        """Yield the stored records that no poll returned, up to this offset, and their offsets."""
+        """Yield the identity and offset of each stored record up to offset `highest` that no poll returned."""
         for name, offset in self.stored.items():
             if name not in self.polled and offset is not None and offset <= highest:
                 yield name, offset
 
     def overtaken(self, highest: int, up_to: int) -> Iterator[Anomaly]:
-        """Yield the records that no poll returned, though one returned a record that was sent later and is at or
-        below the offset `up_to`. Their own offset is unknown, or above the highest that was polled."""
+        """Yield a `lost` anomaly for each record that was never polled, although a record sent after it was.
+
+        Only later records at or below the offset `up_to` count. This covers lost records whose own offset is unknown,
+        or is above `highest`, the highest offset that was polled.
+        """
         last = max(
             (name for offset, name, *_ in self.records() if offset <= up_to and name in self.sent),
             key=lambda name: order(self.sent[name]),
@@ -241,8 +244,11 @@ class _Log:
         return self._anomaly("lost", message, send, by)
 
     def sent_back(self, *, repeats: bool) -> Iterator[Anomaly]:
-        """Yield the records with a smaller offset than one that was acknowledged before they were sent, or that
-        the same operation sent before them. A send that is repeated may overtake others."""
+        """Yield a `reordered` anomaly for each record that got a smaller offset than an earlier record.
+
+        A record is earlier if it was acknowledged before this one was sent, or if the same operation sent it first.
+        With `repeats`, the second case is allowed, because a retried send may change the order.
+        """
         told = [
             (offset, name)
             for name, offset in self.stored.items()
@@ -289,7 +295,10 @@ class _Log:
                 yield self._anomaly("conflict", message, *ops)
 
     def skipped(self, polled: dict[int, Op]) -> Iterator[Anomaly]:
-        """Yield the records that a poll skipped although another poll returned them. polled: see polled_at."""
+        """Yield an anomaly for each poll that skipped a record which another poll returned.
+
+        polled: the result of `polled_at`
+        """
         offsets = sorted(polled)
         for last, offset, before, op in self.gaps:
             between = offsets[bisect_right(offsets, last) : bisect_left(offsets, offset)]
@@ -315,7 +324,7 @@ class _Log:
         return sum(name not in self.polled for name in self.stored)
 
     def polled_at(self) -> dict[int, Op]:
-        """Return the offsets that polls returned, each with an operation that did."""
+        """Return a dict from each offset that was polled to a poll that returned it."""
         return {offset: by for offset, _, _, by in self.records()}
 
     def _anomaly(self, kind: str, message: str, *ops: Op) -> Anomaly:
@@ -326,7 +335,7 @@ class _Log:
 def _read_polls(
     history: History, logs: dict[str, _Log], groups: Groups, *, repeats: bool
 ) -> Iterator[Anomaly]:
-    """Note what every poll returned, in the logs and in the groups, and yield what is wrong with single polls."""
+    """Record the results of all polls in `logs` and `groups`, and yield the anomalies that single polls show."""
     # Of each process, the offset of each log that it polled last, and the operation that did.
     positions: dict[Any, dict[str, tuple[int, Op]]] = defaultdict(dict)
     subscribed: set[Any] = set()
@@ -387,14 +396,17 @@ def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
 
 
 def _starts(move: Op) -> dict[str, int]:
-    """Return the offsets at which an assign lets its polls begin, if it says so."""
+    """Return the start offset for each key that an `assign` operation specifies; {} if it specifies none."""
     said = move.value if move.f == "assign" and isinstance(move.value, dict) else {}
     return {str(key): offset for key, offset in said.items() if type(offset) is int}
 
 
 def _outcome(call: Call, logs: dict[str, _Log]) -> str:
-    """Return a call's type. A crashed one has committed if its records were polled, and has not if a consumer
-    from offset 0 passed their offsets without them."""
+    """Return a call's outcome ("ok", "fail" or "info"), deducing it for a crashed call where possible.
+
+    A crashed call committed if its records were polled. It did not commit if a consumer that started at offset 0
+    passed their offsets without receiving them.
+    """
     sends = [*_attempted(call)] if call.type == "info" else []
     if any(identity(value) in logs[str(key)].stored for key, value, _ in sends):
         return "ok"
@@ -429,8 +441,10 @@ def _was_to_poll(call: Call) -> bool:
 
 
 def _read_sends(logs: dict[str, _Log], call: Call, seen: Collection[tuple[str, Hashable]]) -> None:
-    """Note every record that a call sent, or was to send. seen: the key and value of every polled record. Raises
-    HistoryError."""
+    """Record in `logs` every record that a call sent or tried to send. Raises HistoryError.
+
+    seen: the key and value of every record that any poll returned
+    """
     if call.invoke.f in (*_MOVES, *_IGNORED):
         return
     if call.invoke.f not in _RECORDS:
@@ -480,8 +494,10 @@ def _acknowledged(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
 
 
 def _attempted(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
-    """Yield the key and value of each record that a call was to send, and the offset if it learned that before it
-    crashed. Raises HistoryError."""
+    """Yield the key, value and offset of each record that a call tried to send. Raises HistoryError.
+
+    The offset is None unless the call crashed after it had learned the offset.
+    """
     told = call.completion.value if call.type == "info" and call.completion is not None else None
     offsets = {
         (str(micro[1]), identity(micro[2][1])): micro[2][0]

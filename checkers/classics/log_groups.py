@@ -1,17 +1,17 @@
-"""Judges the records that consumer groups got. A group begins at offset 0, and its members share its records.
+"""Checks the records that consumer groups received. A group starts at offset 0, and its members share its records.
 
-  group-skipped  the group went past a record that none of its members got
-  reordered      the group got a record only after a later one. "at-least-once" allows that
-  redelivered    the group got a record twice. Every rebalance may cause that, so it is wrong only if the system
-                 promises delivery "at-most-once" or "exactly-once"
+  group-skipped  the group moved past a record that none of its members received
+  reordered      the group received a record only after a later one. "at-least-once" delivery allows this
+  redelivered    the group received a record twice. Any rebalance may cause this, so it is an anomaly only if the system
+                 promises "at-most-once" or "exactly-once" delivery
 
-A member's poll counts if its operation committed. Where that is not known, the poll may count or not. A crashed poll
-whose answer is not recorded may have taken one run of records from each log. That excuses nothing if the system
-promises "at-least-once" or "exactly-once".
+A member's poll counts if its operation committed. If the outcome is unknown, both cases are accepted. A crashed poll
+without a recorded result may have consumed one range of consecutive records from each log. Such a poll does not excuse
+missing records if the system promises "at-least-once" or "exactly-once" delivery.
 
-Members may compete for single records, as in NATS JetStream and Redis Streams. Then the group's records have no order:
-one that a member has not acknowledged comes again after later ones. And other members may have taken records from the
-middle of a crashed poll's run. Members that name no group are taken to be one group.
+Members may compete for single records, as in NATS JetStream and Redis Streams. The group's records then have no order,
+because an unacknowledged record is redelivered after later ones. Other members may also have consumed records from the
+middle of a crashed poll's range. Competing members that name no group are treated as one group.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Groups:
         self._got = self._again = self._excused = self._behind = 0
 
     def move(self, op: Op) -> None:
-        """Note an assign or a subscribe."""
+        """Update the group membership of a process after its `assign` or `subscribe` operation."""
         self._members.pop(op.process, None)
         said = op.value if isinstance(op.value, dict) else {"keys": op.value}
         if op.f == "subscribe" and ("group" in said or self.compete):
@@ -97,7 +97,10 @@ class Groups:
                     group.maybe[str(key)].add(offset)
 
     def judge(self, key: str, records: Iterable[Record]) -> Iterator[Anomaly]:
-        """Yield the anomalies of one log. records: those that any poll returned"""
+        """Yield the consumer groups' anomalies for the log `key`.
+
+        records: all records of that log that any poll returned
+        """
         in_order = sorted(records, key=lambda record: record[0]) if self._groups else []
         for name, group in self._groups.items():
             yield from self._skipped(f"log {key}: the group {name!r}", group, key, in_order)
@@ -181,7 +184,7 @@ class Groups:
 
 
 def _reordered(who: str, got: dict[int, list[Call]], maybe: set[int]) -> Iterator[Anomaly]:
-    """Yield the records that a group first asked for when it had already got a later one."""
+    """Yield an anomaly for each record whose first poll started after the group had received a later record."""
     earliest: tuple[Op, int, Op] | None = None  # of higher offsets: a completion, the offset, its invocation
     for offset, calls in sorted(got.items(), reverse=True):
         asked = min((call.invoke for call in calls), key=order)

@@ -1,10 +1,12 @@
-"""Long fork: two reads see two writes in opposite orders. Snapshot isolation forbids this, parallel snapshot
-isolation allows it (Sovran et al., "Transactional storage for geo-replicated systems", 2011, §3).
+"""Long fork: two reads see two writes in opposite orders.
 
-After Jepsen's long-fork test. Each key is written once, by a transaction [["w", key, value]], and read
-together with the other keys of its group, [["r", key, value or nil] …]. If writes take effect in one order,
-then of two reads of the same keys one has seen every write that the other has seen. If each has seen a write
-that the other has not, there is no such order. Nor can a read see what no transaction wrote.
+Snapshot isolation forbids this anomaly, and parallel snapshot isolation allows it (Sovran et al., "Transactional
+storage for geo-replicated systems", 2011, §3).
+
+This follows Jepsen's long-fork test. Each key is written once, by a transaction [["w", key, value]]. It is read
+together with the other keys of its group, by a transaction [["r", key, value or nil] …]. If the writes take effect in
+one order, the writes seen by two reads of the same keys must be subset and superset. If each read has seen a write that
+the other has not, no such order exists. A read of a value that no transaction wrote is an anomaly too.
 """
 
 from __future__ import annotations
@@ -25,8 +27,10 @@ Group = frozenset[Hashable]
 
 
 def long_fork(history: History) -> Verdict:
-    """Compare reads of exactly the same keys. Raises HistoryError for an operation that is no such
-    transaction."""
+    """Look for long forks among the reads that read exactly the same keys.
+
+    Raises HistoryError for an operation that is not a list of "r" and "w" micro-operations.
+    """
     calls = list(history.calls())
     writers: dict[Hashable, list[Op]] = {}
     written: set[tuple[Hashable, Hashable]] = set()
@@ -125,8 +129,11 @@ def _micro_ops(op: Op) -> Iterator[tuple[str, Any, Any]]:
 
 
 def _forks(members: Sequence[_Read], writers: dict[Hashable, list[Op]]) -> Iterator[Anomaly]:
-    """Yield the long forks. Without one, each read has seen all writes of the next smaller read, so it is
-    enough to compare neighbours."""
+    """Yield the long forks among the reads of one group of keys.
+
+    The reads are sorted by how many writes they saw. Without a fork, each has seen all writes that the previous one
+    saw, so it is enough to compare neighbours.
+    """
     different: dict[frozenset[Hashable], _Read] = {}
     for read in members:
         different.setdefault(frozenset(read.seen), read)

@@ -70,7 +70,7 @@ def set_final(history: History) -> Verdict:
 
 
 def _lost(asked: dict[Hashable, Added], read: Op, done: Op) -> Iterator[tuple[Hashable, Anomaly]]:
-    """Yield the elements that were acknowledged before a read started, and that it lacks."""
+    """Yield an anomaly for each element that the read lacks although its add was acknowledged before the read began."""
     shown = set(map(identity, elements(done)))
     for key, element in asked.items():
         if (

@@ -131,7 +131,7 @@ def _lives(
     final: Sequence[_Read],
     first_shown: dict[Hashable, _Read],
 ) -> list[_Life]:
-    """Follow each element over the reads, which are in order of invocation."""
+    """Return the outcome of each element: stable, lost or never-read. `reads` must be in order of invocation."""
     shown: dict[Hashable, _Read] = {}
     for read in reads:
         shown.update(dict.fromkeys(read.shown, read))
@@ -170,7 +170,11 @@ def _life(
     absent: _Read | None,
     finally_absent: _Read | None,
 ) -> _Life:
-    """Decide an element's outcome from the last read with it, and the last read and final read without it."""
+    """Classify an element as stable, lost or never-read.
+
+    shown:  the last read that contains the element
+    absent, finally_absent: the last read and the last final read that lack it
+    """
     if known is None:
         return _Life(element, "never-read", None, None, None)
     missed = absent if absent is not None and precedes(known, absent.invoke) else None
@@ -235,8 +239,11 @@ def _duplicates(reads: Sequence[_Read]) -> list[Anomaly]:
 
 
 def _unexpected(asked: dict[Hashable, Added], first_shown: dict[Hashable, _Read]) -> list[Anomaly]:
-    """Judge each element by the first read to complete that shows it: if its add had started by then, it had
-    for all other reads."""
+    """Return an anomaly for each element that a read returned before any add of it had started.
+
+    It is enough to check the first read to complete that contains the element. If the add had started by then, it had
+    also started before all other such reads completed.
+    """
     found = (
         unexpected(read.shown[key], asked.get(key), read.invoke, read.done)
         for key, read in first_shown.items()

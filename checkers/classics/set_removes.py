@@ -1,10 +1,10 @@
-"""Sets: an element stays away once its remove was acknowledged.
+"""Sets: an element must not reappear after its remove was acknowledged.
 
-That holds only if the remove came after the add, at a replica that had the element: many replicated sets ignore any
-other remove. The workload `set` takes care of that, so only the removes of its runs are judged.
+This holds only if the remove came after the add, at a replica that had the element, because many replicated sets ignore
+any other remove. The workload `set` ensures that condition, so removes are judged only in runs of that workload.
 
-Reads may be late. An element has therefore come back only if a final read shows it, or the last read to start. A remove
-with an unknown outcome may take effect at any later time, or never.
+Reads may be stale. So an element counts as having reappeared only if a final read, or the last read to start, shows it.
+A remove with an unknown outcome may take effect at any later time, or never.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _Read = tuple[Op, Op]
 
 
 class Removed(NamedTuple):
-    """The result of judging the removed elements.
+    """The result of checking the removed elements of a set.
 
-    judged: how many acknowledged removes came before the last read, which could have shown their elements
+    judged: the number of removes that were acknowledged before the last read started, and so could be checked
     """
 
     anomalies: list[Anomaly]
@@ -79,7 +79,10 @@ def _back(remove: Op, done: Op, read: _Read, shown: Sequence[_Read], reads: Sequ
 
 
 def _missed(element: Added, remove: Op, shown: Sequence[_Read], reads: Sequence[_Read]) -> Iterator[Anomaly]:
-    """Yield the first read that lacks an element after it was known, although it cannot have been removed by then."""
+    """Yield an anomaly for the first read that lacks an element while the element must have been in the set.
+
+    That is after the element was acknowledged or read, and before it can have been removed.
+    """
     known = min(filter(None, (element.acknowledged, *(done for _, done in shown))), key=order, default=None)
     with_it = {invoke.index for invoke, _ in shown}
     still_there = max((remove, *(invoke for invoke, _ in shown)), key=order)

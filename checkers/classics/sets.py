@@ -18,10 +18,11 @@ REMOVES = "elements are removed, which only the model set can judge; all others 
 
 @dataclass(slots=True)
 class Added:
-    """An element that was to be added.
+    """An element that a client tried to add to a set.
 
-    invoke: the first add of it that did not fail;  acknowledged: the first acknowledgement of one
-    refused: the completion of an add of it that failed
+    invoke:       the invocation of its first add that did not fail
+    acknowledged: the first successful completion of one of its adds
+    refused:      the completion of one of its adds that failed
     """
 
     value: Any
@@ -31,14 +32,17 @@ class Added:
 
 
 def answered_reads(history: History) -> list[tuple[Op, Op]]:
-    """Return invocation and completion of the reads with a known answer. A final read of nil found nothing."""
+    """Return the invocation and completion of each read whose result was recorded.
+
+    A final read of nil counts as a read of the empty set.
+    """
     final = marked(history)
     reads = acknowledged(history.calls(), "read")
     return [(read, done) for read, done in reads if read.index in final or is_recorded(history, done)]
 
 
 def removed(calls: Iterable[Call]) -> frozenset[Hashable]:
-    """Return the elements that may have been removed, by identity."""
+    """Return the `identity` keys of the elements that may have been removed from the set."""
     return frozenset(
         identity(call.invoke.value) for call in calls if call.invoke.f == "remove" and call.type != "fail"
     )

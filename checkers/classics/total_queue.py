@@ -1,17 +1,20 @@
-"""Queues that are emptied in the end: each element comes out as often as it went in.
+"""Queues that are drained at the end: each element must be dequeued as often as it was enqueued.
 
-After Jepsen's total-queue: elements are counted, their order does not matter, and a `drain` is a dequeue of
-each element of the list that it returned. Three things differ. An element that comes out more often than it
-went in is wrong, unless the queue promises at-least-once delivery only. An element cannot come out before it
-went in. And an element is lost only if the queue was found empty after it went in: by a drain, or by a dequeue
-that returned nil or failed because there was nothing.
+This follows Jepsen's total-queue. Elements are counted, and their order does not matter. A `drain` counts as a dequeue
+of each element that it returned. There are three differences from Jepsen:
 
-A queue that delivers at least once sends again what a crashed dequeue took, so no loss is excused. In other queues
-each dequeue that crashed before the queue was last found empty may have taken one element. If that explains all that
-is missing, the verdict is unknown, or a yes with a warning where auto_ack says that the queue forgets what it has sent.
+- An element must not be dequeued more often than enqueued, unless the queue promises only at-least-once delivery.
+- An element must not be dequeued before it was enqueued.
+- An element counts as lost only if the queue was found empty after its enqueue: by a drain, or by a dequeue that
+  returned nil or failed because the queue was empty.
 
-A drain that crashed with a list took these elements, and counts as one crashed dequeue. One without a list may have
-received any number of elements, which leaves a loss unknown.
+An at-least-once queue redelivers what a crashed dequeue removed, so crashes do not excuse a loss. In other queues, each
+dequeue that crashed before the queue was last found empty may have removed one element. If that explains all missing
+elements, the verdict is unknown. With auto_ack, which says that the queue forgets an element once it is sent, the
+verdict is yes with a warning.
+
+A crashed drain that recorded a list has removed those elements, and also counts as one crashed dequeue. A crashed drain
+without a list may have removed any number of elements, so missing elements make the verdict unknown.
 """
 
 from __future__ import annotations
@@ -132,7 +135,10 @@ class _Element:
     taken: list[tuple[Op, Op]] = field(default_factory=list)
 
     def due(self, emptied: Op | None) -> int:
-        """Count the enqueues that were acknowledged before `emptied`, a dequeue that left nothing, began."""
+        """Count this element's enqueues that were acknowledged before `emptied` started.
+
+        emptied: the invocation of a dequeue or drain that found the queue empty, or None
+        """
         return 0 if emptied is None else sum(precedes(done, emptied) for done in self.acknowledged)
 
     @property
@@ -187,7 +193,11 @@ def _earlier(one: Op, other: Op) -> Op:
 
 
 class _Empties:
-    """The operations that found the queue empty. last: the last invocation; end: the last completion."""
+    """The dequeues and drains that found the queue empty.
+
+    last: the latest of their invocations
+    end:  the latest of their completions
+    """
 
     def __init__(self, calls: Sequence[Call]) -> None:
         pairs = list(_emptied(calls))
@@ -198,7 +208,7 @@ class _Empties:
         self._first_ends = list(accumulate(ends, _earlier))[::-1]
 
     def after(self, op: Op) -> Op | None:
-        """Return the first completion of those that started after `op`."""
+        """Return the earliest completion of an operation that started after `op` and found the queue empty."""
         at = bisect_right(self._starts, order(op))
         return self._first_ends[at] if at < len(self._starts) else None
 
@@ -206,9 +216,10 @@ class _Empties:
 def _missing_too_early(
     found: dict[Hashable, _Element], lost: dict[Hashable, int], takers: Sequence[Op], empties: _Empties
 ) -> str | None:
-    """Describe an element that was missing before any crashed dequeue could have taken it, or return None.
+    """Describe an element that was already missing before any crashed dequeue could have removed it, or return None.
 
-    That does not prove a loss, since elements may be late. So the result is also None if other elements were late.
+    This does not prove a loss, since the queue may deliver elements late. So the result is also None if the queue
+    delivered any other element late.
     """
     gone: list[tuple[Op, Any]] = []
     for key, element in found.items():

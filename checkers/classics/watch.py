@@ -57,7 +57,7 @@ class _Event:
 
 
 def watch(history: History) -> Verdict:
-    """Judge the batches that polls returned, also those of polls that broke off."""
+    """Check the events that watchers received, including those from polls that were interrupted."""
     calls = sorted(history.calls(), key=lambda call: order(_end(call)))
     log = _Log([call for call in calls if call.invoke.f == "publish"])
     polls = [(call, _batches(call)) for call in calls if call.invoke.f == "poll"]
@@ -143,7 +143,10 @@ class _Log:
 
 
 def _against_real_time(log: _Log) -> Iterator[Anomaly]:
-    """Yield an anomaly for each event whose position is below that of an event known before its publish began."""
+    """Yield an anomaly for each event whose position contradicts the real-time order.
+
+    That is the case if an event with a higher position was already known before this event's publish started.
+    """
     earliest: _Event | None = None  # of those at higher positions
     for position in reversed(log.positions):
         event = log.events[position]
@@ -183,7 +186,10 @@ def _skipped(log: _Log, call: Call, batch: dict[str, Any]) -> list[Anomaly]:
 
 
 def _silences(log: _Log, call: Call, batches: Sequence[dict[str, Any]]) -> Iterator[Anomaly | str]:
-    """Yield an anomaly for each time a watcher waited in vain for a known event, or a sentence if that is no proof."""
+    """Yield a finding for each time that a watcher waited for a known event and did not receive it.
+
+    The finding is an Anomaly if it proves a violation, and otherwise a string with a reason for an unknown verdict.
+    """
     for at, batch in enumerate(batches):
         if "silent_s" not in batch:
             continue

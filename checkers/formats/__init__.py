@@ -1,1 +1,1 @@
-"""Histories in files: ours, as columns and as JSON lines, and other projects'."""
+"""File formats for histories: Crosswind's own columns and JSON lines, and the formats of other tools."""

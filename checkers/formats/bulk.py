@@ -24,7 +24,7 @@ def make_ops(count: int, columns: Sequence[Iterable[Any]]) -> list[Op]:
 
 
 def sorted_ops(ops: list[Op]) -> list[Op]:
-    """Return the operations in a history's order, as in_order does, but fast if they are already."""
+    """Sort the operations as `in_order` does, but return them at once if they are already sorted."""
     return ops if grows([op.time_ns for op in ops]) else in_order(ops)
 
 

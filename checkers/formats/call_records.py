@@ -1,7 +1,8 @@
-"""Histories with one record for each operation, as Porcupine has them: ClientId, Input, Call, Output, Return.
+"""Reads histories in Porcupine's format, with one record per operation: ClientId, Input, Call, Output, Return.
 
-They become op maps in the order of their times. As in Porcupine, operations that touch at one instant are
-concurrent, and the client is only a label. Porcupine's events (Kind, Value, Id) are paired into such records first.
+The records are converted to Jepsen's op maps and sorted by time. As in Porcupine, two operations are concurrent if one
+ends at the instant when the other starts, and the client is only a label. If the file has Porcupine's events (Kind,
+Value, Id), they are first paired into such records.
 """
 
 from __future__ import annotations
@@ -55,9 +56,11 @@ def is_call_record(record: Any) -> bool:
 def op_maps_of(
     records: Records, locate: Callable[[int], str], unused: set[str] | None = None
 ) -> list[tuple[int, OpMap]]:
-    """Return two op maps for each record, with its number, in the order of time. Raises HistoryError.
+    """Convert each record to an invocation and a completion, and return them sorted by time. Raises HistoryError.
 
-    unused: gets the unknown fields of records without a value
+    Each op map is paired with the number of its record.
+
+    unused: a set that collects the names of unknown fields in records that have no value
     """
     ops: list[tuple[int, OpMap]] = []
     for number, fields in _operations(records, locate):
@@ -84,7 +87,10 @@ def _is_event(fields: dict[str, Any]) -> bool:
 
 
 def _operations(records: Records, locate: Callable[[int], str]) -> Iterator[tuple[int, dict[str, Any]]]:
-    """Yield the fields of each operation. The time of an event is its position."""
+    """Yield the number and the fields of each operation, merging call and return events into one record.
+
+    An event without a time gets its position in the file as its time.
+    """
     called: dict[str, tuple[int, dict[str, Any]]] = {}
     for at, (number, record) in enumerate(records):
         fields = _fields(record) if type(record) is dict else {}
@@ -108,7 +114,10 @@ def _operations(records: Records, locate: Callable[[int], str]) -> Iterator[tupl
 
 
 def _nested(record: dict[str, Any], name: str, known: tuple[str, ...]) -> dict[str, Any]:
-    """Return the fields of a record's input or output. Raises ValueError for one that may change its meaning."""
+    """Return the fields of a record's input or output.
+
+    Raises ValueError for an unknown field, because ignoring it might change the meaning of the operation.
+    """
     if type(record.get(name)) is not dict:
         return {} if record.get(name) is None else {"value": record[name]}
     fields = _fields(record[name])

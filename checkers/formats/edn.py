@@ -1,13 +1,11 @@
-"""EDN, the notation in which Jepsen, Knossos and Elle write histories (github.com/edn-format/edn).
+"""A parser for EDN, the notation in which Jepsen, Knossos and Elle write histories (github.com/edn-format/edn).
 
-Values become JSON's: nil is None; keywords and symbols are their names; characters are texts; vectors and lists
-are lists; sets are sorted lists of the class Unordered; maps are dicts whose keys are texts or whole numbers. Tags
-are dropped.
-Values that JSON does not have (ratios, ##Inf, ##NaN, decimals with more digits than a float holds) stay texts.
+EDN values are converted to JSON values. nil becomes None. Keywords, symbols and characters become strings. Vectors and
+lists become lists, and sets become sorted lists of the class Unordered. Maps become dicts with string or integer keys.
+Tags are dropped. Values that JSON lacks (ratios, ##Inf, ##NaN, decimals too precise for a float) are kept as strings.
 
-This is our own parser, because edn_format 0.8, the only maintained library, takes 20 times as long, names no
-line in its errors and refuses unknown tags. It does not recurse, and splits a file into tokens piece by
-piece.
+We have our own parser because edn_format 0.8, the only maintained library, takes 20 times as long, gives no line
+numbers in its errors, and rejects unknown tags. This parser does not recurse, and tokenizes a file in chunks.
 """
 
 from __future__ import annotations
@@ -62,8 +60,11 @@ _KEY_TYPES = frozenset({str, int})
 
 
 class _Mark:
-    """A token that is no value: an opening bracket (with its closing one, and the namespace of a map's keys),
-    a closing bracket, a discard of the next value, or nothing (a comment or a tag)."""
+    """A token that is not a value.
+
+    It is an opening bracket, a closing bracket, a discard of the next value, or a comment or tag to be ignored.
+    An opening bracket also stores its closing bracket, and the namespace of a map's keys.
+    """
 
     __slots__ = ("closer", "is_list", "kind", "namespace")
 
@@ -92,7 +93,7 @@ _CONSTANTS: dict[str, Any] = {
 
 
 class Edn:
-    """The text of one file. Errors name path:line:column."""
+    """A parser for the EDN text of one file. Its errors include path:line:column."""
 
     def __init__(self, text: str, path: Path | str) -> None:
         self._text, self._path = text, path
@@ -103,9 +104,11 @@ class Edn:
         return place(self._path, self._text, found.start() if found else len(self._text))
 
     def collections(self) -> Iterator[tuple[int, Any]]:
-        """Yield the maps, vectors, lists and sets of the file, each with the number of its first token. If
-        the file is one vector or list, yield those in it. Raises HistoryError if the text is no EDN, is cut
-        short, or has other values between them."""
+        """Yield the top-level maps, vectors, lists and sets of the file, each with the number of its first token.
+
+        If the whole file is one vector or list, yield the collections inside it. Raises HistoryError if the text is not
+        valid EDN, is truncated, or has other values between the collections.
+        """
         tokens = enumerate(chain.from_iterable(_pieces(self._text)))
         values = Tokens()
         plain_keys: set[tuple[Any, ...]] = set()
@@ -147,7 +150,7 @@ class Edn:
 
 
 def one_value(text: str) -> Any:
-    """Return the only value of a text. Raises ValueError or HistoryError where it has none, or more."""
+    """Parse a string that contains exactly one EDN value. Raises ValueError or HistoryError otherwise."""
     ((_, (value,)),) = Edn(f"[[{text}]]", "").collections()
     return value
 
@@ -158,7 +161,7 @@ def _expect_shallow(open_ones: Sized) -> None:
 
 
 def place(path: Path | str, text: str, offset: int) -> str:
-    """Return path:line:column of a character, both from 1."""
+    """Return path:line:column for an offset in the text. Lines and columns are counted from 1."""
     line = text.count("\n", 0, offset) + 1
     return f"{path}:{line}:{offset - text.rfind(chr(10), 0, offset)}"
 
@@ -169,8 +172,10 @@ def clipped(text: str, most: int = 40) -> str:
 
 
 def _pieces(text: str) -> Iterator[list[str]]:
-    """Yield the tokens, some thousands at once. A piece of the text ends at white space. If its last token (a
-    text, a comment, a tag) may continue behind it, a longer piece is taken."""
+    """Tokenize the text in chunks, and yield a list of tokens for each chunk.
+
+    A chunk ends at white space. It is made longer if its last token (a string, comment or tag) may continue past it.
+    """
     start, size = 0, _PIECE
     while start < len(text):
         gap = _GAP.search(text, start + size)
@@ -213,7 +218,7 @@ def _mismatch(token: str, around: _Mark, began: str) -> str:
 
 
 def _sorted(items: list[Any]) -> list[Any]:
-    """Return a set's members in an order that depends on nothing but them."""
+    """Return a set's members in a canonical order, which does not depend on their order in the file."""
     if len(items) < 2:
         return items
     try:
@@ -223,8 +228,10 @@ def _sorted(items: list[Any]) -> list[Any]:
 
 
 def _map(mark: _Mark, items: list[Any], plain_keys: set[tuple[Any, ...]]) -> dict[str | int, Any]:
-    """Build a map. plain_keys: the keys of earlier maps that need no checks, since most maps have the same
-    keys."""
+    """Build a dict from a list of alternating keys and values.
+
+    plain_keys: a cache of key tuples that were already validated. It saves time, since most maps have the same keys
+    """
     keys = tuple(items[::2])
     if not mark.namespace:
         with suppress(TypeError):  # of a key that is a collection
@@ -248,7 +255,10 @@ def _key(key: Any, namespace: str) -> str | int:
 
 
 class Tokens(dict[str, Any]):
-    """The values of tokens, cached for the first ones. Raises ValueError for a token that is no EDN."""
+    """A mapping from EDN tokens to their values, which parses on demand and caches a limited number of tokens.
+
+    A lookup raises ValueError for a token that is not valid EDN.
+    """
 
     def __init__(self) -> None:
         super().__init__(_CONSTANTS)

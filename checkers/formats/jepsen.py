@@ -55,8 +55,11 @@ TRANSACTION = "txn"
 
 
 def read_edn(text: str, path: Path, order: Order | None = None) -> History:
-    """Read one vector or list of op maps, or op maps one after another; Porcupine's key-value logs too, whose
-    :key becomes part of the value. Raises HistoryError with path:line:column."""
+    """Read a history from EDN: either one vector or list of op maps, or a sequence of op maps.
+
+    Porcupine's key-value logs are accepted too, and their :key becomes part of the value.
+    Raises HistoryError with path:line:column.
+    """
     with collector_paused():
         maps = read_op_maps(text)
         if maps is not None:
@@ -71,7 +74,7 @@ def read_edn(text: str, path: Path, order: Order | None = None) -> History:
 
 
 def read_json(text: str, path: Path, order: Order | None = None) -> History:
-    """Read one array of op maps, or an op map a line. Raises HistoryError with path:line."""
+    """Read a history from JSON: one array of op maps, or one op map per line. Raises HistoryError with path:line."""
     if text.lstrip().startswith("["):
         records = parse_file(text, path)
         return history_of(
@@ -85,7 +88,10 @@ def read_json(text: str, path: Path, order: Order | None = None) -> History:
 def history_of_pieces(
     pieces: Iterable[Columns], locate: Callable[[int], str], order: Order | None
 ) -> History:
-    """Return the history of the op maps of a file's pieces, with its operations in a Table. Raises HistoryError."""
+    """Build a history from the op maps of a file that was read in chunks. Raises HistoryError.
+
+    The operations of the history are stored in a Table.
+    """
     at, width = OpMap._fields.index, len(OpMap._fields)
     maps = joined(pieces, width, numbers=(_TIME, at("index")), optional=range(at("node"), width))
     return _history(maps, locate, "unrecorded", order)
@@ -98,11 +104,12 @@ def history_of(
     nil_reads: str | None = "unrecorded",
     order: Order | None = None,
 ) -> History:
-    """Return the history of op maps or call records, each with a number that `locate` turns into its place.
+    """Build a history from Jepsen's op maps or Porcupine's records. Raises HistoryError with the location.
 
-    A process that goes on after an info becomes another one. Where nothing was ever invoked, as in the
-    smallest of Elle's cases, each transaction is taken to begin right before its completion. Raises
-    HistoryError with the place.
+    records: pairs of a number and a record. `locate` turns the number into a location in the file
+
+    A process that continues after an info gets a new process number. If the file has no invocations, as in the
+    smallest of Elle's test cases, each transaction is assumed to begin right before its completion.
     """
     with collector_paused():
         rest = iter(records)
@@ -159,7 +166,7 @@ def _of_op_maps(
 
 
 def _times(written: Sequence[Any], locate: Callable[[int], str], order: Order | None) -> Iterator[Time]:
-    """Yield times as numbers. Raises HistoryError for one that cannot be read, unless times do not count."""
+    """Yield the times as numbers. Raises HistoryError for a time that cannot be parsed, unless `order` is "lines"."""
     for at, time in enumerate(written):
         try:
             yield time_of(time)
@@ -191,16 +198,20 @@ def _remove(column: Any, rows: Sequence[int]) -> None:
 
 
 class _Operations:
-    """The clients' operations of one file, a column for each field, and the nemesis' op maps.
+    """The clients' operations of one file, with a column for each field, and the nemesis' op maps.
 
-    position: the operation's op map in the file, or that of its completion. Index and time are the file's own
-    process:  the process' number in the file; a negative one where that is no number, or was retired by an info
+    position: the position in the file of the operation's op map, or of its completion if the file has no invocations
+    index, time: the values that the file has
+    process:  the process' number in the file. It is negative if the file has no number, or reuses one after an info
     ends:     as in a Table
-    renamed:  what the file calls each process with a negative number
+    renamed:  the file's name for each process with a negative number
     """
 
     def __init__(self, maps: Columns, locate: Callable[[int], str], *, timed: bool) -> None:
-        """Separate the clients' operations from the nemesis'. With `timed`, none may end before it began."""
+        """Separate the clients' operations from those of the nemesis.
+
+        timed: whether it is an error if an operation's completion has an earlier time than its invocation
+        """
         self._locate = locate
         self._names = maps[0]
         position: Sequence[int] = range(len(self._names))
@@ -280,8 +291,10 @@ class _Operations:
             ends[at] = OPEN
 
     def indices(self) -> Sequence[int]:
-        """Return the file's own indices where every operation has one. Raises HistoryError where these do not
-        grow with the lines."""
+        """Return each operation's index: the file's :index if every operation has one, and otherwise its position.
+
+        Raises HistoryError if the file's indices do not increase from line to line.
+        """
         if _types(self.index) != {int}:
             is_once = grows(self.position)
             return self.position if is_once else range(len(self.position))
@@ -338,14 +351,14 @@ class _Operations:
 
 
 def _f_of(value: Any) -> str:
-    """Return the name of an operation whose op map has none. Raises ValueError."""
+    """Infer a missing `f` from an op map's value: "txn" for a transaction. Raises ValueError for any other value."""
     if is_transaction(value):
         return TRANSACTION
     raise ValueError("f nil; expected the operation's name")
 
 
 def _with_invocations(position: Iterable[int], maps: Columns) -> tuple[list[int], Columns]:
-    """Let each transaction begin right before its completion."""
+    """Insert an invocation right before each transaction's completion, for a file that has only completions."""
     rows: list[tuple[int, OpMap]] = []
     for at, op in zip(position, map(OpMap._make, zip(*maps, strict=True)), strict=True):
         if is_transaction(op.value):
@@ -390,7 +403,7 @@ class _Timeline:
         return replace(history, by_time=self._by_time)
 
     def _lines_back(self) -> list[int]:
-        """Return the operations with an earlier time than one above them."""
+        """Return the positions of the operations whose time is earlier than that of an operation on a previous line."""
         if self._operations.times_grow or (
             self._timed and all(map(le, self._times, islice(self._times, 1, None)))
         ):
@@ -404,8 +417,11 @@ class _Timeline:
         return [at for (at, time), last in zip(known.items(), latest, strict=True) if time < last]
 
     def _by_time(self) -> History:
-        """Return the history sorted by time. At equal times, beginnings come before ends: such operations then
-        count as concurrent, which claims the least about their order."""
+        """Return the history sorted by time.
+
+        At equal times, invocations come before completions. Such operations then count as concurrent, which is the
+        weakest assumption about their order.
+        """
         operations, times = self._operations, self._times
         if not self._timed:
             at = next(at for at, time in enumerate(times) if type(time) is not int or time < 0)
@@ -424,7 +440,7 @@ class _Timeline:
         return self._arranged([at for _, _, at in sorted(keys)])
 
     def _arranged(self, arrangement: Sequence[int] | None) -> History:
-        """Return the history in this order; None: that of the lines."""
+        """Build the history with its operations in the order `arrangement`, or in the order of the lines if None."""
         ours = self._operations
         if not ours.process:
             return History(facts=self._facts.copy())
@@ -516,7 +532,7 @@ def _lines(text: str, path: Path) -> Iterator[tuple[int, Any]]:
 
 
 def _element(text: str, number: int) -> int:
-    """Return where an array's element begins."""
+    """Return the offset in `text` at which the JSON array's element with the index `number` begins."""
     scan = json.JSONDecoder().raw_decode
     at = _value_after(text, text.index("[") + 1)
     for _ in range(number):

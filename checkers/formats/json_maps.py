@@ -68,7 +68,7 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
 
 
 def _elements(text: bytes) -> list[bytes]:
-    """Return the texts of an array's elements; none if it is no array."""
+    """Split a JSON array into the unparsed texts of its elements. Return [] if the text is not a valid array."""
     try:
         return [b"" + element for element in _ELEMENTS.decode(text)]
     except msgspec.MsgspecError:

@@ -1,4 +1,4 @@
-"""Read JSON from any source: fast, and with errors of one line."""
+"""Helpers that parse JSON quickly and report errors in one line."""
 
 from __future__ import annotations
 
@@ -39,8 +39,10 @@ def loads(text: bytes) -> Any:
 
 
 def parse(text: str | bytes) -> Any:
-    """Read one JSON value. Raises ValueError, also for some valid JSON: numbers that are too large for a
-    float, halves of characters, and values that are nested too deep."""
+    """Parse one JSON value. Raises ValueError for invalid JSON.
+
+    It also rejects some valid JSON: numbers too large for a float, lone surrogates, and values nested too deeply.
+    """
     try:
         value = msgspec.json.decode(text)
     except RecursionError:
@@ -65,7 +67,10 @@ def parse_all(texts: Sequence[bytes]) -> list[Any]:
 
 
 def parse_checked(texts: Sequence[bytes]) -> list[Any]:
-    """Read the values of a field, each known to be one JSON value. Raises ValueError as parse does for their lines."""
+    """Parse texts that are already known to hold exactly one JSON value each.
+
+    Raises ValueError in the cases in which `parse` would reject the lines that the texts came from.
+    """
     values = parse_lines(b"\n".join(texts))
     long = (at for at, text in enumerate(texts) if len(text) > MAX_DEPTH)
     expect_shallow([values[at]] for at in long if texts[at].count(b"[") + texts[at].count(b"{") >= MAX_DEPTH)
@@ -73,7 +78,7 @@ def parse_checked(texts: Sequence[bytes]) -> list[Any]:
 
 
 def parse_lines(text: bytes) -> list[Any]:
-    """Read a JSON value of any depth from each line. Raises ValueError without saying where."""
+    """Parse one JSON value per line, without limiting the nesting depth. Raises ValueError without a line number."""
     try:
         values: list[Any] = _DECODER.decode_lines(text)
     except (msgspec.MsgspecError, RecursionError) as error:
@@ -119,7 +124,7 @@ def expect_shallow(values: Iterable[Any]) -> None:
 
 
 def _in_words(text: str | bytes, complaint: str) -> str:
-    """Return the error of Python's JSON reader, which has a position, or else that of msgspec."""
+    """Return the message for invalid JSON: that of Python's parser, which has a column, or else `complaint`."""
     try:
         json.loads(text)
     except json.JSONDecodeError as error:

@@ -70,7 +70,7 @@ def read_text(text: str, path: Path, order: str | None = None) -> History:
 
 
 def read_pieces(pieces: Iterable[bytes]) -> Table:
-    """Return the operations of pieces of whole lines, in a history's order. Raises ValueError without saying where."""
+    """Parse chunks of complete lines into a sorted Table of operations. Raises ValueError without a line number."""
     columns = joined(
         map(_columns, pieces), len(FIELDS), numbers=(0, 1), optional=range(len(_REQUIRED), len(FIELDS))
     )
@@ -85,8 +85,11 @@ def read_pieces(pieces: Iterable[bytes]) -> Table:
 
 
 def _unsorted(times: Sequence[int]) -> list[tuple[int, int]]:
-    """Return the stretches of rows to sort: each has later times than all rows before it. Lines are nearly in order,
-    and sorting all at once would double the memory."""
+    """Return the ranges (start, end) of rows that must be sorted so that all rows are in order of time.
+
+    Each range has later times than all rows before it. The lines of a history are nearly in order, and sorting all of
+    them at once would double the memory.
+    """
     found: list[tuple[int, int]] = []
     latest = array("q", accumulate(times, max))
     for row in compress(count(1), map(le, islice(times, 1, None), latest)):

@@ -1,8 +1,8 @@
-"""When the faults of a Jepsen test lasted, by the names of its nemesis' operations.
+"""Infers when the faults of a Jepsen test started and ended, from the names of its nemesis operations.
 
-Jepsen records that a nemesis did something, not what it means: :start-partition and :stop-partition, :kill
-and :start, :pause and :resume, or whatever a test calls them. An operation whose name begins with a word such
-as stop, heal or resume ends faults; any other begins one.
+Jepsen records only the names of these operations, not their meaning: :start-partition and :stop-partition, :kill and
+:start, :pause and :resume, or any others that a test defines. An operation whose name begins with a word such as stop,
+heal or resume ends faults. Any other operation starts a fault.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ _HARMLESS = frozenset({"check", "log", "sleep", "noop", "wait"})
 
 
 class NemesisOp(NamedTuple):
-    """An operation of a nemesis, and the time of the history at which it stands."""
+    """The name of a nemesis operation, and its time in the history."""
 
     f: str
     time_ns: int
 
 
 def faults(ops: Iterable[NemesisOp]) -> list[dict[str, Any]]:
-    """Return each fault's name (f) and when it lasted (from_ns, until_ns; None: to the end of the history).
+    """Return each fault's name (f) and duration (from_ns, until_ns). until_ns is None if the fault never ended.
 
-    A nemesis writes two lines for what it does. A fault lasts from the second line of its beginning to the
-    first line of its end.
+    Jepsen writes two lines for each nemesis operation. A fault lasts from the second line of the operation that starts
+    it to the first line of the operation that ends it.
     """
     found: list[dict[str, Any]] = []
     for f, same in groupby(ops, key=lambda op: op.f):

@@ -1,13 +1,12 @@
-"""Op maps: their fields, and a fast way to read EDN that has one of them a line.
+"""The fields of Jepsen's op maps, and a fast reader for EDN files with one op map per line.
 
-The lines of a history differ in their values only: {:type :ok, :f :read, :value 3, :process 0, :time 17}. So
-the keys of a line become a pattern, which finds every line that has the same keys in the same order. What
-belongs to one field is then converted together.
+The lines of a history differ only in their values: {:type :ok, :f :read, :value 3, :process 0, :time 17}. So the reader
+builds a regular expression from the keys of one line, which matches every line with the same keys in the same order.
+It then converts all values of one field together.
 
-`read_op_maps` returns what the parser (edn.py) returns, or None for a text that needs the parser. Each line
-is one map and nothing else, so the maps of the text are the maps of its lines. A value that could be mistaken
-for the line's keys (nested maps, texts with escapes) matches no pattern, and what matches must be exactly one
-value. The parser reads the other lines one by one.
+`read_op_maps` returns the same result as the full parser (edn.py), or None if the text needs that parser. Each line
+must be exactly one map, so lines can be read independently. The patterns match only single values, and none that could
+be confused with the line's keys (nested maps, strings with escapes). The full parser reads the other lines one by one.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ _MICRO_OPERATIONS = frozenset({"append", "r", "w"})
 
 
 class OpMap(NamedTuple):
-    """An op map's fields as the file has them; None for a field that is missing, ABSENT for a value."""
+    """The fields of one op map, as the file has them. A missing `value` is ABSENT; other missing fields are None."""
 
     process: Any
     type: Any
@@ -101,7 +100,7 @@ def is_transaction(value: Any) -> bool:
 
 
 def shown(value: Any) -> str:
-    """Return a value of a file for a message."""
+    """Format a value from a file for an error message, shortened if it is long."""
     if value is None:
         return "nil"
     return clipped(value) if type(value) is str else clipped(str(value))[1:-1]
@@ -186,7 +185,7 @@ def columns_of(maps: Iterable[OpMap]) -> Columns:
 
 
 def read_op_maps(text: str) -> Columns | None:
-    """Return the op maps of an EDN text, or None where only the parser can read it or say what is wrong."""
+    """Return the op maps of an EDN text, or None if the full parser is needed to read it or to report an error."""
     try:
         return joined(edn_op_maps(_pieces(text), share=False), len(OpMap._fields))
     except (ValueError, HistoryError):
@@ -194,8 +193,12 @@ def read_op_maps(text: str) -> Columns | None:
 
 
 def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
-    """Yield the op maps of each piece of whole lines. share: whether equal values may be one object. Raises
-    ValueError or HistoryError where the parser is needed."""
+    """Yield the op maps of each chunk of complete lines.
+
+    share: whether equal values may be represented by the same object
+
+    Raises ValueError or HistoryError if the text needs the full parser.
+    """
     rest = (piece for piece in pieces if not piece.isspace())
     piece = next(rest, "").lstrip()
     closer = {"[": "]", "(": ")"}.get(piece[:1], "")
@@ -218,7 +221,7 @@ def _pieces(text: str) -> Iterator[str]:
 
 
 class _Shape:
-    """The lines that have these keys in this order, with the pattern `gap` between their fields."""
+    """A regular expression for EDN lines that have `keys` in this order, separated by the pattern `gap`."""
 
     def __init__(self, keys: Sequence[str], gap: str) -> None:
         self._fields = [key.removesuffix("?") for key in keys if key in _PATTERNS]
@@ -271,7 +274,7 @@ class _Reader:
         return columns
 
     def _parsed(self, line: str) -> OpMap:
-        """Parse a line alone, and learn its shape."""
+        """Parse one line with the full parser, and remember its keys so that similar lines can be matched quickly."""
         if not line.lstrip().startswith(("{", "#")):
             raise ValueError("more than one map")
         ((_, record),) = Edn(line, "").collections()
@@ -316,8 +319,10 @@ class _Reader:
         return shared_values(texts, self._all_parsed) if self._share else self._all_parsed(texts)
 
     def _all_parsed(self, texts: list[str]) -> list[Any]:
-        """Read many values as JSON, which takes a tenth of the parser's time; those that only the parser can
-        read are found by halving."""
+        """Parse many EDN values by converting them to JSON, which is ten times as fast as the EDN parser.
+
+        If that fails, bisect the list to find the values that need the EDN parser.
+        """
         try:
             return _parsed_as_json(texts)
         except ValueError:

@@ -43,13 +43,19 @@ def joined(
 
 
 def shared(names: list[Any], convert: Callable[[Any], Any] = lambda name: name) -> list[Any]:
-    """Convert a column with few distinct entries, so that equal ones are one object. None stays None."""
+    """Apply `convert` once to each distinct entry of a column, so that equal entries share one object.
+
+    None stays None.
+    """
     known = {name: None if name is None else convert(name) for name in {*names}}
     return [*known.values()] * len(names) if len(known) == 1 else [*map(known.__getitem__, names)]
 
 
 def shared_values(texts: Sequence[Any], parse: Callable[[list[Any]], list[Any]]) -> list[Any]:
-    """Parse each distinct text once. Reads of lists share their elements, too."""
+    """Parse each distinct text once, so that equal values share one object.
+
+    Long lists also share their equal elements.
+    """
     distinct = [*dict.fromkeys(texts)]
     values = dict(zip(distinct, parse(distinct), strict=True))
     elements: dict[Any, Any] = {}

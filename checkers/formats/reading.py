@@ -45,7 +45,7 @@ _JSON_OBJECT = re.compile(r'\s*(?:\[\s*)?\{\s*"(?:[^"\\]|\\.)*+"\s*:')
 
 @dataclass(frozen=True, slots=True)
 class Format:
-    """A way to keep a history. `read` takes a file's text, its path (for messages) and the order."""
+    """A file format for histories. `read` takes a file's text, its path (for messages) and the order of operations."""
 
     name: str
     summary: str
@@ -109,7 +109,10 @@ def read_history(
 
 
 def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> History:
-    """Read EDN with an operation a line, or JSON, without holding all of the text. Raises ValueError for others."""
+    """Read a history in chunks, without holding the whole text in memory.
+
+    This works for JSON, and for EDN with one operation per line. Raises ValueError for any other file.
+    """
 
     def line_of(number: int) -> int:
         lines = chain.from_iterable(piece.decode().removesuffix("\n").split("\n") for piece in _pieces(path))
@@ -137,7 +140,10 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
 
 
 def _pieces(path: Path, *, lines: bool = True) -> Iterator[bytes]:
-    """Yield a file in pieces, of whole lines if `lines` is set. Raises ValueError if it is no ordinary text."""
+    """Yield a file's content in chunks, which end at line breaks if `lines` is set.
+
+    Raises ValueError if the file is not ordinary text.
+    """
     _expect_small(path.stat().st_size, path)
     with path.open("rb") as raw, gzip.open(raw) if raw.peek(2).startswith(_GZIP) else raw as file:
         if file.peek(3).startswith(BOM_UTF8):

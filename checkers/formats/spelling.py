@@ -1,4 +1,4 @@
-"""The spellings of fields and names that people's programs use, such as ClientId for process."""
+"""Maps other programs' spellings of fields and operations to ours, such as ClientId to process."""
 
 from __future__ import annotations
 
@@ -40,8 +40,10 @@ def plain(name: Any) -> str:
 
 @lru_cache(1024)
 def fields_of(keys: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return our name for each key of a record. A key stays as it is if it is unknown, or if another key is
-    closer to that name."""
+    """Return our field name for each key of a record.
+
+    A key is left unchanged if it is unknown, or if another key of the record is a better match for the same field.
+    """
     fields = list(keys)
     for at, key in sorted(enumerate(keys), key=lambda item: plain(item[1]) not in _FIELDS):
         field = _NAMES.get(plain(key))

@@ -1,4 +1,4 @@
-"""Histories as CSV, also as spreadsheets save it: a header with the names of fields, and a record a row."""
+"""Reads histories from CSV, including spreadsheet exports: a header with field names, then one record per row."""
 
 from __future__ import annotations
 
@@ -40,7 +40,10 @@ def is_table(text: str) -> bool:
 
 
 def read_table(text: str, path: Path, order: Order | None = None) -> History:
-    """Read op maps, or records with both times, from the rows below the header. Raises HistoryError."""
+    """Read a history from CSV. Raises HistoryError.
+
+    Each row below the header is either an op map, or a whole operation with its start and end times.
+    """
     header = _header(text)
     if header is None:
         raise HistoryError(
@@ -127,7 +130,7 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
 
 
 def _expect_ungrouped(cells: set[str], where: str) -> None:
-    """Refuse a column such as 900, 1.000, 1.100, whose separator may mark thousands or decimals."""
+    """Raise HistoryError for a column such as 900, 1.000, 1.100, whose separator may mark thousands or decimals."""
     separated = [cell for cell in cells if _DECIMAL.fullmatch(cell.replace(",", "."))]
     if separated and all(map(_GROUPED.fullmatch, separated)) and any(map(str.isdigit, cells)):
         raise HistoryError(
@@ -140,7 +143,10 @@ def _text(cell: str) -> str | None:
 
 
 def _value(cell: str, decimal_commas: bool) -> Any:
-    """Return what a cell stands for. Raises ValueError with the end of a sentence about the cell."""
+    """Parse a CSV cell as a number, constant, JSON, EDN or string.
+
+    Raises ValueError with a message that the caller appends to the cell's name and content.
+    """
     number = cell.replace(",", ".") if decimal_commas else cell
     if whole := _WHOLE.fullmatch(number):
         return int(whole[1])

@@ -1,10 +1,10 @@
-"""Operations as Jepsen prints them, one a line: PROCESS :TYPE :F VALUE, and an error where there is one.
+"""Reads operations as Jepsen prints them, one per line: PROCESS :TYPE :F VALUE, optionally followed by an error.
 
-history.txt of a Jepsen run has nothing else; a log of a Jepsen run (jepsen.log) has such lines among others,
-after INFO jepsen.util -. Fields are separated by tabs, or by spaces if the lines were copied and pasted.
+A Jepsen run's history.txt has only such lines. Its jepsen.log has them among other lines, after "INFO jepsen.util -".
+Fields are separated by tabs, or by spaces if the lines were copied and pasted.
 
-In logs of etcd runs, for which this was first written, the register begins as nil and reads of nil did see
-it. In history.txt a read of nil may be one whose value the client did not record, as in history.edn.
+The reader for logs was written for etcd tests, where the register starts as nil. So in a log, a read of nil really saw
+nil. In history.txt, as in history.edn, nil may also mean that the client did not record the value.
 """
 
 from __future__ import annotations
@@ -38,8 +38,10 @@ def is_history_txt(text: str) -> bool:
 
 
 def read_log(text: str, path: Path, order: Order | None = None) -> History:
-    """Read the operations of a log; facts["skipped_lines"] counts the other lines. Raises HistoryError with
-    path:line, also where no line is an operation's."""
+    """Read the operations in a Jepsen log, and count the other lines in facts["skipped_lines"].
+
+    Raises HistoryError with path:line for an invalid operation, and also if the log has no operation at all.
+    """
     lines = _Lines(_COLOUR.sub("", text), path, _IN_LOG)
     history = history_of(lines.records(), lambda at: f"{path}:{at}", nil_reads=None, order=order)
     if not history.ops:
@@ -99,7 +101,10 @@ def _process(name: str) -> int | str:
 
 
 def _value(text: str, where: str) -> tuple[Any, str | None]:
-    """Return the value, and the error that follows it where spaces took the place of tabs."""
+    """Parse an operation's value, and return it with the error that follows it, or None.
+
+    The text includes the error if the line's fields are separated by spaces instead of tabs.
+    """
     try:
         ((_, (value, *error)),) = Edn(f"[[{text}]]", where).collections()
     except (HistoryError, ValueError):

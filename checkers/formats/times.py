@@ -49,7 +49,11 @@ def _parsed(text: str) -> Time:
 
 
 def nanoseconds(times: Sequence[Time]) -> list[int | None]:
-    """Return whole numbers. Times with fractions are seconds (as in Python), or parts of seconds if too large."""
+    """Convert times to integer nanoseconds. If all of them are integers already, they are not scaled.
+
+    If any time is a float, the unit is assumed to be seconds, as in Python. A smaller unit is assumed if the times are
+    too large for seconds.
+    """
     scale = 1
     if float in {*map(type, times)}:
         latest = max(abs(time) for time in times if time is not None)
@@ -73,7 +77,10 @@ def find_clock(maps: Sequence[OpMap], others: Mapping[Any, Mapping[int, Any]]) -
 
 
 def _runs_like_a_clock(clients: Mapping[int, OpMap], values: Mapping[int, Any]) -> bool:
-    """Return whether every line has a time that never goes back in its process, and some operation takes time."""
+    """Return whether the values of an unknown field look like timestamps.
+
+    Every line must have one, they must never decrease within a process, and some operation must take time.
+    """
     latest: dict[Any, float] = {}
     advances = False
     for at, op in clients.items():

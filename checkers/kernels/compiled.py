@@ -24,10 +24,10 @@ _COMPILER_BYTES = 300_000_000
 
 
 class Kernel:
-    """A function that is compiled once it has been given more than PLAIN_NUMBERS numbers.
+    """A function that runs as plain Python until it has received PLAIN_NUMBERS array elements, and is then compiled.
 
-    options: numba's. With nogil the kernel is a search, whose arrays do not tell how long it takes: it is
-    compiled at once.
+    options: the options for numba. A kernel with `nogil` is a search, and is compiled at once, because the size of its
+        arrays does not predict how long it will run
     """
 
     def __init__(self, function: Callable[..., Any], options: dict[str, Any]) -> None:
@@ -65,9 +65,9 @@ class Kernel:
         return self._compiled
 
     def _copy(self) -> tuple[Any, dict[str, Any]]:
-        """Return a copy of the function, and its private copy of the globals.
+        """Return a copy of the function, and the private copy of its globals.
 
-        There the kernels that it calls can be replaced by their plain or their compiled versions.
+        In these globals, the kernels that the function calls can be replaced by their plain or compiled versions.
         """
         scope = dict(self._source.__globals__)
         return FunctionType(self._source.__code__, scope), scope
@@ -79,7 +79,7 @@ class Kernel:
 
 
 def njit(**options: Any) -> Callable[[_Function], _Function]:
-    """Make a function over numpy arrays a kernel. Takes numba's options."""
+    """Return a decorator that turns a function over numpy arrays into a Kernel. `options` are passed to numba."""
 
     def make(function: _Function) -> _Function:
         return cast("_Function", Kernel(function, options))
@@ -88,8 +88,11 @@ def njit(**options: Any) -> Callable[[_Function], _Function]:
 
 
 def leaf(function: _Function) -> _Function:
-    """Make a small function a kernel that other kernels call. It must not make arrays: numba then need not
-    count references to those it is given, which would take longer than the function itself."""
+    """Turn a small helper function into a Kernel that other kernels call.
+
+    The function must not allocate arrays, because it is compiled without reference counting. Counting the references
+    to its arguments would take longer than the function itself.
+    """
     return cast("_Function", Kernel(function, {"_nrt": False}))
 
 
@@ -102,7 +105,7 @@ def _numbers(arguments: tuple[Any, ...]) -> int:
 
 
 def find_compiler() -> Any:
-    """Return the module that compiles; None if numba is not installed, does not work here or has no room."""
+    """Return the module that compiles kernels; None if numba cannot be imported or too little memory is left."""
     if "numba" not in sys.modules and MEMORY.room_bytes() < _COMPILER_BYTES:
         return None
     COMPILING.began()

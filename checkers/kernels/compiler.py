@@ -1,7 +1,7 @@
-"""Compiling kernels with numba. Only checkers/kernels/compiled.py imports this module, when a kernel needs it.
+"""Compiles kernels with numba. Only checkers/kernels/compiled.py imports this module, when a kernel needs it.
 
-Compiled code is kept on disk. numba compiles a function again if the file that it stands in has changed, but
-not if a function that it calls has changed. So code that is older than the newest kernel is removed first.
+Compiled code is cached on disk. numba recompiles a function if its own source file has changed, but not if a function
+that it calls has changed. So importing this module removes cached code that is older than the newest kernel source.
 """
 
 from __future__ import annotations

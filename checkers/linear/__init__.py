@@ -1,1 +1,1 @@
-"""Linearizability: what one object did, an order that explains it, and the proof that there is none."""
+"""Algorithms that find a linearization of one object's operations, or prove that none exists."""

@@ -1,4 +1,4 @@
-"""Checks a linearization by the definition alone (Herlihy and Wing 1990), whatever found it."""
+"""Checks a linearization against the definition (Herlihy and Wing 1990), independently of the search."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from crosswind.checkers.linear.operations import IMPOSSIBLE, Model, Operation
 
 
 def verify(model: Model, operations: Sequence[Operation], order: Sequence[int]) -> str | None:
-    """Return what is wrong with `order` (positions in `operations`), or None if it proves them linearizable.
+    """Return what is wrong with `order` (positions in `operations`), or None if it is a valid linearization.
 
-    A proof holds every operation that returned once, and every one that crashed at most once. It puts no operation
-    before another that had returned when it was invoked, and every step is possible from the initial state.
+    A valid linearization contains each completed operation exactly once, and each crashed one at most once.
+    It respects the real-time order, and the model allows each of its steps, starting from the initial state.
     """
     taken = [False] * len(operations)
     latest: Operation | None = None

@@ -1,8 +1,9 @@
-"""Queues and stacks whose values are all different: how long each value was held, and when nothing was.
+"""Shared code for queues and stacks with unique values: when each value was stored, and when none was.
 
-What both have in common: leaving a value out of a legal order, with what put it in and what took it out,
-leaves a legal order; and a take that found nothing splits the order in two halves that have no value in
-common.
+A "put" is an enqueue or a push, and a "take" is a dequeue or a pop. Queues and stacks share two properties:
+
+- A valid order stays valid if the put and the take of one value are removed.
+- A take that found the container empty splits the order into two parts that have no value in common.
 """
 
 from __future__ import annotations
@@ -20,9 +21,12 @@ AFTER_ALL = NEVER + 1
 
 
 class Held(NamedTuple):
-    """How long a value was held. put and take are positions of operations; take is None if the value
-    was never taken. The others are ranks. The value was certainly held from put_returned to take_invoked, if
-    that is a span at all."""
+    """The time during which one value was in a queue or stack.
+
+    `put` and `take` are the positions of the operations that inserted and removed the value. `take` is None if the
+    value was never removed. The other fields are ranks in the real-time order of all invocations and returns.
+    If put_returned is before take_invoked, the value was certainly stored between the two.
+    """
 
     put: int
     take: int | None
@@ -37,12 +41,12 @@ class Held(NamedTuple):
 
 
 class Contents(NamedTuple):
-    """The values that passed through a queue or stack, and the takes that returned no value.
+    """The values that passed through a queue or stack, and the dequeues or pops that returned no value.
 
-    taken:   the values that were taken
-    left:    the values that were certainly put in and never taken
-    empties: the positions of the takes that found nothing
-    spares:  the positions of the takes that crashed
+    taken:   the values that were removed
+    left:    the values that were certainly inserted and never removed
+    empties: the positions of the dequeues or pops that found the container empty
+    spares:  the positions of the dequeues or pops that crashed
     """
 
     taken: list[Held]
@@ -60,8 +64,11 @@ Deadlines = Callable[[Sequence[Operation], Sequence[Held], Sequence[Held], Seque
 def contents(
     operations: Sequence[Operation], put: str, take: str, algorithm: str
 ) -> Contents | Decision | None:
-    """Return when each value was held; a no if that is already a contradiction; None if a value was put
-    in twice."""
+    """Return when each value was in the queue or stack.
+
+    Return a NO decision if a value was removed twice, before its insertion, or without an insertion.
+    Return None if the algorithm does not apply, for example because a value was inserted twice.
+    """
     puts: dict[Any, int] = {}
     for at, operation in enumerate(operations):
         if operation.f == put:
@@ -105,8 +112,11 @@ def stay(operations: Sequence[Operation], put: int, take: int | None) -> Held:
 def empty_moments(
     operations: Sequence[Operation], held: Sequence[Held], empties: Sequence[int], algorithm: str
 ) -> list[tuple[int, int]] | Decision:
-    """Return (moment, position) for each take that found nothing, in order: the first moment within it at
-    which possibly nothing was held, as the rank that it comes right after. Return a no if there is none."""
+    """Return a sorted list of (moment, position), one for each dequeue or pop that returned empty.
+
+    The moment is the earliest time during that operation at which the container may have been empty. It is given
+    as the rank of the event just before it. Return a NO decision if an operation has no such moment.
+    """
     spans = sorted((one.put_returned, one.take_invoked, i) for i, one in enumerate(held) if lasts(one))
     starts: list[int] = []
     ends: list[int] = []
@@ -131,8 +141,11 @@ def empty_moments(
 
 
 def stages(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> tuple[list[int], list[list[int]]]:
-    """Return the stage of each value, and the takes that found nothing at the end of each stage. Possibly
-    nothing is held between stages, so an order of each makes an order of all."""
+    """Split the history into stages at the given moments, at which the container may have been empty.
+
+    Return the stage of each value, and for each stage the dequeues or pops that returned empty at its end.
+    No value is stored across two stages, so linearizations of the stages can be concatenated.
+    """
     cuts = sorted({moment for moment, _ in moments})
     found_nothing: list[list[int]] = [[] for _ in range(len(cuts) + 1)]
     for moment, at in moments:
@@ -162,10 +175,11 @@ def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[
 def decide(
     operations: Sequence[Operation], found: Contents, judge: Judge, deadlines: Deadlines, algorithm: str
 ) -> Decision | None:
-    """Decide a history in which takes may have crashed. Each may have taken any remaining value at any later time.
+    """Decide whether a queue or stack history is linearizable, even if some dequeues or pops crashed.
 
-    Three cases are tried: none of the crashed takes happened, only the needed ones did, or all did. Return a yes if
-    one of these works, a no if no choice can help, and otherwise None.
+    A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: none of
+    them took effect, only the necessary ones did, or all did. Return YES if one of these cases is linearizable,
+    NO if no choice of removed values can help, and otherwise None.
     """
     taken, left, empties, spares = found
     none_happened = judge(operations, [*taken, *left], empties)
@@ -193,7 +207,10 @@ def decide(
 
 
 def _until(operations: Sequence[Operation], found: Contents, rank: int) -> list[int]:
-    """Return the positions of the operations invoked before a rank, with the matching put or take of each."""
+    """Return the positions of the operations invoked before `rank`.
+
+    If one of them inserted or removed a value, the operation that removed or inserted that value is included too.
+    """
     culprits = [at for at, operation in enumerate(operations) if operation.invoked < rank]
     for one in found.taken:
         if one.put_invoked < rank or one.take_invoked < rank:

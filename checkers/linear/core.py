@@ -42,13 +42,13 @@ _JUDGE_CONFIGURATIONS = 300_000
 
 @dataclass(frozen=True, slots=True)
 class Core:
-    """A small invalid part of a history.
+    """A counterexample: a small part of a history that is not linearizable.
 
-    positions:  of its operations, in order
-    widened:    whether it holds operations that were not in the hint
-    checked_by: the algorithm that checked the part and agreed; empty if time or memory did not allow it
-    refuted:    whether that algorithm found the part valid: then one of the two is wrong
-    kind, message: the contradiction, in plain English
+    positions:  the positions of its operations, in order
+    widened:    whether it contains operations that the first algorithm did not name as culprits
+    checked_by: the second algorithm that checked the part; empty if time or memory did not allow a check
+    refuted:    whether the second algorithm found the part valid, which means that one of the two is wrong
+    kind, message: a short name for the contradiction, and its explanation in plain English
     """
 
     positions: tuple[int, ...]
@@ -66,11 +66,11 @@ def core(
     hint: Sequence[int],
     limits: Limits,
 ) -> Core:
-    """Return a small invalid part of one object's operations, which are known to be invalid.
+    """Return a small counterexample from one object's operations, which are known not to be linearizable.
 
-    decide: judges any part of them
-    hint:   positions to try first; may be wrong, more than needed, or none
-    limits: when time runs short, the smallest part found so far is returned
+    decide: a function that judges any subset of the operations
+    hint:   the positions to try first. They may be wrong, too many, or empty
+    limits: when time runs out, the smallest counterexample found so far is returned
     """
     allowed = Limits.of(min(_SHRINK_S, limits.left_s() / 2), limits.memory_bytes)
     positions = _Shrinking(model, operations, decide, allowed).run(hint)
@@ -144,8 +144,10 @@ class _Shrinking:
         )
 
     def _is_self_contained(self, hint: Sequence[int]) -> bool:
-        """Return whether a small hint at a register's operations has every write of the values that it saw. Then
-        the dependencies of all other operations need not be found."""
+        """Return whether `hint` is a small set of register operations that includes all writes of the values it saw.
+
+        For such a hint, the dependencies of the other operations need not be computed.
+        """
         if self._model.step is not register.step or not 0 < len(hint) <= _SMALL_HINT:
             return False
         observed = [register.observes(self._operations[at]) for at in hint]
@@ -161,8 +163,11 @@ class _Shrinking:
         return self._limits.left_s() <= 0
 
     def ended(self, hint: Sequence[int]) -> int | None:
-        """Return the rank of the first return up to which the history is invalid; a later one if time is
-        short or the judge could not decide. None if no part is known to be invalid."""
+        """Return the rank of the return that ends the shortest invalid prefix of the history.
+
+        The result may be a later rank if time runs out or a prefix cannot be decided.
+        Return None if no prefix is known to be invalid.
+        """
         returns = sorted(operation.returned for operation in self._operations if not operation.crashed)
         valid, invalid = -1, len(returns) - 1
         guesses = self._guesses(hint, returns)
@@ -181,8 +186,11 @@ class _Shrinking:
         return self._decide(cut(self._model, self._operations, rank)[1]).validity is Validity.NO
 
     def _guesses(self, hint: Sequence[int], returns: Sequence[int]) -> Iterator[int]:
-        """Yield returns at which a hint may have contradicted itself: the first one after its last
-        invocation, which is as far as a search gets, and its last one."""
+        """Yield indices into `returns` at which the operations in `hint` probably became invalid.
+
+        One guess is the first return after their last invocation, because a failed search gets no further.
+        The other guess is their last return. Each guess is followed by the index before it.
+        """
         if not hint:
             return
         hinted = [self._operations[at] for at in hint]
@@ -191,8 +199,12 @@ class _Shrinking:
         yield from (first, first - 1, last, last - 1)
 
     def _near(self, whole: _Known, cut_off: _Known, last: int) -> tuple[_Known, set[int]]:
-        """Return the operations shortly before the end, with all that they depend on: as many as it takes
-        to be invalid. If that is few, return them with what was known about them later."""
+        """Return an invalid set of operations from the end of the invalid prefix `cut_off`, with their dependencies.
+
+        The number of operations is doubled until the set is invalid. If the set stays small, it may be taken from
+        the `whole` history, which also has the results that arrived after the end of the prefix.
+        The first item of the result is the history that the positions refer to.
+        """
         recent = sorted(range(len(cut_off.at)), key=lambda at: _latest(cut_off.operations[at]), reverse=True)
         size = 1
         while size < len(recent) and not self._late():
@@ -209,8 +221,11 @@ class _Shrinking:
         return cut_off, set(range(len(recent)))
 
     def _minimal(self, known: _Known, kept: set[int], last: int | None) -> list[int]:
-        """Return the positions of a part from which nothing can be removed without making it valid, as
-        far as time allows. The operation `last` always stays: usually nothing is wrong without it."""
+        """Remove operations from an invalid part while it stays invalid, and return the remaining positions.
+
+        Stop early when time runs out. The operation `last` is never removed, since the part is usually valid
+        without it.
+        """
         movable = [at for at in sorted(kept) if at not in known.removals.fixed and at != last]
         size = math.ceil(len(movable) / 2)
         while size and not self._late():
@@ -237,8 +252,10 @@ class _Shrinking:
         return kept
 
     def _widened(self, whole: _Known, positions: Sequence[int]) -> list[int]:
-        """Add the operations that the cut removed and that wrote values seen in the core. If the wider
-        part is not invalid, the core stays as it is."""
+        """Add the writes of values that the counterexample saw, which were lost when the history was truncated.
+
+        If the larger part is not invalid, return the counterexample unchanged.
+        """
         closed = sorted(whole.removals.with_values(positions))
         if len(closed) > len(positions):
             decision = self._decide([self._operations[at] for at in closed])

@@ -1,12 +1,12 @@
 """A depth-first search for a linearization of one register's operations.
 
-It first tries the choices that usually lead furthest: the operation that returns, or one that writes the value
-which that operation looks for. A compare-and-set comes before a write, since the write may yet go unseen. Crashed
-operations come last, since they may be needed later.
+The search first tries the choices that usually get furthest: the operation that returns next, or an operation that
+writes the value it expects. A compare-and-set is tried before a write, since the write may still be overwritten
+without being read. Crashed operations are tried last, since they may be needed later.
 
-The search skips a configuration if an earlier one can do all that it can, with no more steps. Any order that
-continues the skipped one also continues the earlier one, and is found there. So if nothing is left to try, no
-order exists. `search.py` says what is searched.
+The search skips a configuration if an earlier one allows all the same continuations, with no more steps. Any order
+that continues the skipped configuration is then found from the earlier one. So if nothing is left to try, no
+linearization exists. `search.py` says when this search is used.
 """
 
 from __future__ import annotations
@@ -30,8 +30,10 @@ _NO_LIMIT = 1 << 60
 
 
 def depth_first(model: Model, operations: Sequence[Operation], limits: Limits) -> Decision | None:
-    """Decide, or return UNKNOWN with the reason when a limit is reached; None if more than SLOTS operations
-    are open at once."""
+    """Decide whether a register's operations are linearizable, using the compiled depth-first search.
+
+    Return UNKNOWN with the reason if a limit is reached, and None if more than SLOTS operations are concurrent.
+    """
     search = DepthFirst(Registers(model, operations), limits)
     try:
         return search.decide()
@@ -103,7 +105,10 @@ class DepthFirst:
                 return self._yes(rows) if status == layout.DONE else self._no()
 
     def _run(self, rows: Any, heads: Any) -> int:
-        """Run one stretch of the search, and return its status. Unless it is short, the time limit can stop it."""
+        """Run the compiled search until it ends or pauses, and return its status.
+
+        The time limit can interrupt the search, except during its first _SOON configurations.
+        """
         from crosswind.checkers.linear.depth_first_kernels import run
         from crosswind.checkers.linear.depth_first_layout import LIMIT, STOP
 
@@ -125,7 +130,7 @@ class DepthFirst:
         return Decision(Validity.YES, ALGORITHM, order=order, configurations=self.visited)
 
     def _no(self) -> Decision:
-        """Return a no that blames the operations invoked before the return that no order gets past."""
+        """Return a NO decision whose culprits are all operations invoked before the furthest return reached."""
         from crosswind.checkers.linear.depth_first_layout import FURTHEST
 
         blocked = int(self._events[self._now[FURTHEST]]) >> 1

@@ -53,8 +53,10 @@ from crosswind.checkers.linear.depth_first_tables_kernels import find, go_past, 
 
 @leaf
 def _absorb(values: Any, now: Any, here: Any) -> None:
-    """Let reads take effect that see the present value, and compare-and-sets that fail. Mark writes of
-    the present value."""
+    """Linearize the pending reads and failed compare-and-sets that agree with the register's current value.
+
+    Also mark the pending writes of that value, since they can take effect without changing it.
+    """
     state = here[STATE]
     here[EFFECTS] |= values[state, READ] | (now[MISS] & ~values[state, MISS])
     here[MARKS] |= values[state, WRITE] & ~here[EFFECTS]
@@ -62,8 +64,11 @@ def _absorb(values: Any, now: Any, here: Any) -> None:
 
 @leaf
 def _go_on(events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any) -> bool:
-    """Move on while there is nothing to choose: up to the return of an operation that has not taken
-    effect and is not marked as a write that nobody needs. Return False at the end."""
+    """Advance through the events until the search must make a choice. Return False at the end of the history.
+
+    A choice is needed at the return of an operation that has not taken effect yet. The exception is a write that is
+    marked as possibly overwritten, if no remaining operation depends on its value.
+    """
     for at in range(here[POSITION], events.size):
         event = events[at]
         if event & 1:
@@ -95,8 +100,11 @@ def _go_back(
 
 @leaf
 def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
-    """Return whether a row at the same event, with equal state and effects, can do all that is possible
-    from here: it has marked no fewer writes, and used no more crashed operations of any class."""
+    """Return whether the stored configuration `row` makes it unnecessary to explore the configuration `here`.
+
+    Both must be at the same event, with the same state and the same linearized operations. The result is True if
+    `row` has marked every write that `here` has marked, and has used no more crashed operations of any class.
+    """
     needless = here[MARKS] & ~rows[row, MARKS] == 0
     for w in range(COUNTS, spare.size):
         needless &= ((here[w] | spare[w]) - rows[row, w]) & spare[w] == spare[w]
@@ -105,9 +113,10 @@ def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
 
 @leaf
 def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: Any) -> bool:
-    """Record the configuration, for which there must be room. Return False if an earlier one can do all that it can.
+    """Store the current configuration in `rows`, which must have a free row, and return True.
 
-    All values that no remaining operation looks for count as the same state.
+    Return False instead if a stored configuration allows all the same continuations.
+    All values that no remaining operation expects count as the same state.
     """
     state = here[STATE]
     if values[state, LEFT + READ] + values[state, LEFT + CAS] + values[state, LEFT + MISS] == 0:
@@ -129,10 +138,13 @@ def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: An
 
 @leaf
 def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int, bit: int) -> bool:
-    """Return whether it may be of use that `value` is written before an operation of the class `last`
-    returns: an operation waits to see it, or it is there already and other open writes may go unseen
-    before it. An operation that waits to see any other value can go on waiting until it returns, or until
-    another write of the present value returns."""
+    """Return whether it can help to write `value` before the next return, of an operation of class `last`.
+
+    It can help if a pending operation expects that value. It can also help if the register holds the value already,
+    because other pending writes can then be placed just before it without being read.
+    A failed compare-and-set accepts any value but one. It counts only when a failed compare-and-set, or another write
+    of the current value, is about to return.
+    """
     state, effects = here[STATE], here[EFFECTS]
     if value == state:
         return bool(now[WRITE] & ~effects & ~here[MARKS] & ~bit)
@@ -162,7 +174,7 @@ def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
 
 @leaf
 def _untried(operations: Any, classes: Any, values: Any, now: Any, here: Any, returning: int) -> int:
-    """Return the open operations that may take effect next."""
+    """Return a bit mask of the pending operations that are worth linearizing next."""
     state, last, found = here[STATE], operations[returning, CLASS], 0
     left = (now[WRITE] | values[state, CAS]) & ~here[EFFECTS]
     while left:
@@ -181,8 +193,11 @@ def _untried(operations: Any, classes: Any, values: Any, now: Any, here: Any, re
 
 @leaf
 def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int) -> int:
-    """Return the open operation to try first: the one that returns, one that writes the value it looks
-    for, a compare-and-set, since a write may still go unseen."""
+    """Return the pending operation in the mask `untried` that the search should try first.
+
+    The best choice is the operation that returns next, then one that writes the value which that operation expects.
+    A compare-and-set is preferred to a write, since the write may still be overwritten without being read.
+    """
     last = operations[returning, CLASS]
     wanted = classes[last, A] if classes[last, KIND] in (READ, CAS) else NONE
     best, most = NONE, NONE
@@ -202,8 +217,11 @@ def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int)
 def _next_crashed(
     operations: Any, classes: Any, values: Any, now: Any, here: Any, last: int, begin: int
 ) -> int:
-    """Return the listed class, from `begin` on, of which a crashed operation may take effect next; NONE
-    if there is none. Equal operations that returned come first."""
+    """Return the index of the next class of equal crashed operations of which one may take effect now.
+
+    The index refers to the LISTED column, and is at least `begin`. Return NONE if there is no such class.
+    A class is skipped while an equal operation that did not crash is pending, because that one is used first.
+    """
     for i in range(begin, now[LISTED_COUNT]):
         cls = classes[i, LISTED]
         kind, a = classes[cls, KIND], classes[cls, A]
@@ -223,8 +241,10 @@ def _next_crashed(
 
 @leaf
 def _take(classes: Any, now: Any, here: Any, cls: int, bit: int) -> None:
-    """Let an operation take effect; `bit` is 0 for a crashed one. All open writes may have done so before
-    it."""
+    """Apply an operation of class `cls` to the current configuration. `bit` is its slot's bit, or 0 if it crashed.
+
+    If the operation is a write, mark all pending writes, since they may have taken effect just before it.
+    """
     if classes[cls, KIND] == WRITE:
         here[MARKS] |= now[WRITE] & ~here[EFFECTS]
         here[STATE] = classes[cls, A]
@@ -240,7 +260,10 @@ def _take(classes: Any, now: Any, here: Any, cls: int, bit: int) -> None:
 def _try(
     events: Any, operations: Any, classes: Any, values: Any, now: Any, here: Any, rows: Any, row: int
 ) -> bool:
-    """Take the next untried choice of a row, which `here` must equal. Return False if none is left."""
+    """Apply the next untried choice of the stored configuration `row`. Return False if no choice is left.
+
+    The current configuration `here` must equal that row.
+    """
     event = events[here[POSITION]]
     returning = event >> 1
     if here[UNTRIED_LISTED] == NONE:
@@ -276,9 +299,15 @@ def run(
     rows: Any,
     heads: Any,
 ) -> int:
-    """Return DONE: there is an order, the tried operations from TOP back. BLOCKED: there is none. FULL:
-    there is no room left. BUDGET, STOPPED: a limit was reached. After the last three, `run` continues
-    where it was."""
+    """Search for a linearization, and return a status that says why the search stopped.
+
+    DONE:    a linearization exists. Following PARENT from the row TOP gives its operations in reverse order
+    BLOCKED: no linearization exists
+    FULL:    `rows` has no free row left
+    BUDGET, STOPPED: the limit of configurations was reached, or the caller asked the search to stop
+
+    After FULL, BUDGET or STOPPED, another call continues the search.
+    """
     while _go_on(events, operations, classes, values, now, here):
         if now[COUNT] == rows.shape[0]:
             return FULL

@@ -1,7 +1,7 @@
 """The layout of the arrays that the compiled search of a register works on.
 
-There are few arrays, because numba compiles functions with few arguments faster. Each operation that
-returned has a slot while it is open, which is a bit of a word: sets of them are words.
+There are few arrays, because numba compiles functions with few arguments faster. Each operation that did not crash
+is assigned a slot, which is a bit position, while it is pending. A set of pending operations thus fits in one integer.
 """
 
 from __future__ import annotations

@@ -52,8 +52,11 @@ _NUMBERS[[(1 << bit) % 67 for bit in range(SLOTS)]] = np.arange(SLOTS)
 
 @njit(cache=True)
 def _matters(kind: Any, a: Any, b: Any, returned: Any, values: int) -> Any:
-    """Return which operations matter. A crashed one does if its value may be looked for, or if a
-    compare-and-set failed, which saw that another value was there."""
+    """Return a boolean array that says which operations the search must consider.
+
+    A crashed operation is needed only if another operation may have seen the value that it writes. If any
+    compare-and-set failed, all crashed updates are kept, since any of their values may have caused the failure.
+    """
     kept = np.ones(kind.size, np.bool_)
     lookers = np.zeros(values, np.int64)
     missed = False
@@ -77,8 +80,10 @@ def _matters(kind: Any, a: Any, b: Any, returned: Any, values: int) -> Any:
 
 @njit(cache=True)
 def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> Any:
-    """Number a register's operations by class of equal ones. Return the class of each (NONE if it does
-    not matter), and each class' kind, a and b."""
+    """Group a register's operations into classes of equal operations.
+
+    Return the class of each operation (NONE if the search can ignore it), then the kind, `a` and `b` of each class.
+    """
     kept = _matters(kind, a, b, returned, values)
     size = 8
     while size < 2 * kind.size:
@@ -112,7 +117,7 @@ def register_classes(kind: Any, a: Any, b: Any, returned: Any, values: int) -> A
 
 @njit(cache=True)
 def _order(class_of: Any, invoked: Any, returned: Any) -> Any:
-    """Return the events: 2 * operation for an invocation, and one more for a return."""
+    """Return all events in real-time order. Operation i's invocation is encoded as 2 * i, its return as 2 * i + 1."""
     ranks = 0
     for i in range(class_of.size):
         ranks = max(ranks, invoked[i] + 1, returned[i] + 1 if returned[i] < NEVER else 0)
@@ -127,8 +132,10 @@ def _order(class_of: Any, invoked: Any, returned: Any) -> Any:
 
 @njit(cache=True)
 def _enter(class_of: Any, returned: Any, events: Any) -> Any:
-    """Return the operations, each with a slot that is free while it is open, and whether there were
-    enough slots."""
+    """Build the table of operations, and give each completed operation a slot that no concurrent one uses.
+
+    Return the table, and whether there were enough slots.
+    """
     operations = np.empty((class_of.size, 3), np.int64)
     for i in range(class_of.size):
         operations[i, CLASS], operations[i, RETURNED] = class_of[i], returned[i]
@@ -157,8 +164,10 @@ def _crashed(operations: Any, classes: int) -> Any:
 
 @njit(cache=True)
 def _list_crashed(classes: Any, crashed: Any, now: Any) -> Any:
-    """Give each class with crashed operations a field for their count, with a spare bit above it. Return
-    the spare bits, in the layout of a configuration."""
+    """Reserve a bit field in the configuration for each class of crashed operations, to count those that were used.
+
+    Each field has a spare bit above it. Return a mask of these spare bits, in the layout of a configuration.
+    """
     word, shift = COUNTS, 0
     spare = np.zeros(COUNTS + 1 + crashed.size, np.int64)
     for cls in np.nonzero(crashed)[0]:
@@ -177,8 +186,11 @@ def _list_crashed(classes: Any, crashed: Any, now: Any) -> Any:
 
 @njit(cache=True)
 def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: Any, count: int) -> Any:
-    """Return (events, operations, classes, values, now, spare bits, initial configuration, whether there
-    were enough slots). Value 0 of `count` is the initial one."""
+    """Build the arrays of the search. The register has `count` distinct values, and value 0 is the initial one.
+
+    Return (events, operations, classes, values, now, spare bits, initial configuration, whether there were enough
+    slots). depth_first_layout.py describes the arrays.
+    """
     events = _order(class_of, invoked, returned)
     operations, enough = _enter(class_of, returned, events)
     classes = np.zeros((kinds.size, CLASS_FIELDS), np.int64)
@@ -196,7 +208,7 @@ def tables(class_of: Any, kinds: Any, a: Any, b: Any, invoked: Any, returned: An
 
 @leaf
 def go_past(operations: Any, classes: Any, values: Any, now: Any, event: int, by: int) -> None:
-    """Move past an event (`by` 1), or back to before it (-1)."""
+    """Update the tables of pending operations for one event: apply it if `by` is 1, and undo it if `by` is -1."""
     op = event >> 1
     cls = operations[op, CLASS]
     kind, a = classes[cls, KIND], classes[cls, A]
@@ -222,7 +234,7 @@ def lowest(bits: int) -> int:
 
 @njit(cache=True)
 def room(capacity: int, width: int) -> Any:
-    """Allocate rows for `capacity` configurations, and an empty table for the last row of each hash."""
+    """Allocate rows for `capacity` configurations, and an empty hash table that indexes the rows."""
     size = 16
     while size < 2 * capacity:
         size *= 2
@@ -231,7 +243,10 @@ def room(capacity: int, width: int) -> Any:
 
 @leaf
 def find(rows: Any, heads: Any, one: Any) -> int:
-    """Return where the rows with this position, state and effects begin, or would begin."""
+    """Return the hash table index for configurations with the same position, state and effects as `one`.
+
+    The entry at that index is empty if no such configuration is stored.
+    """
     hashed = 1469598103934665603
     for i in (POSITION, STATE, EFFECTS):
         hashed = (hashed ^ one[i]) * 7046029254386353131
@@ -252,7 +267,7 @@ def find(rows: Any, heads: Any, one: Any) -> int:
 
 @njit(cache=True)
 def more_room(rows: Any, count: int) -> Any:
-    """Return four times as much room, with the same rows."""
+    """Copy the stored configurations into an array four times as large, and return it with a new hash table."""
     wider, heads = room(4 * rows.shape[0], rows.shape[1])
     for row in range(count):
         for i in range(rows.shape[1]):

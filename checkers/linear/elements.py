@@ -1,4 +1,4 @@
-"""The search that goes from element to element of a queue or stack, whatever their rules."""
+"""A linearizability search for queues and stacks, which matches one element's insertion and removal per step."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ _BYTES_A_CONFIGURATION = 1_000
 
 
 def taken_too_often(operations: Sequence[Operation], brings: str) -> list[int]:
-    """Return the positions of the operations on a value that was taken more often than it was put in by then."""
+    """Find a value that, at some point, had been removed more often than inserted.
+
+    Return the positions of the operations on that value up to that point, or [] if there is no such value.
+    """
     seen: defaultdict[Any, list[int]] = defaultdict(list)
     left: Counter[Any] = Counter()
     returned = (at for at, op in enumerate(operations) if op.f == brings or not op.crashed)
@@ -51,23 +54,23 @@ class Elements(Protocol):
     count: int
 
     def moves(self, now: Any) -> Iterator[Move]:
-        """Yield what may come next, the best first."""
+        """Yield the moves that are possible from the configuration `now`, the most promising first."""
 
     def known(self, now: Any) -> tuple[Hashable, int]:
-        """Return a configuration's key and mask, which the search uses to skip configurations.
+        """Return a configuration's key and mask, which the search uses to skip redundant configurations.
 
-        If two have the same key, the one whose mask is a subset of the other's can do all that the other can.
+        If A and B have the same key, and A's mask is a subset of B's, then A allows every continuation of B.
         """
 
     def left(self, now: Any) -> int:
-        """Return how many operations that returned still have to find their element."""
+        """Return how many completed dequeues or pops have not been linearized yet."""
 
     def order(self, moves: Sequence[Any]) -> list[int]:
-        """Return the positions of the operations in an order that explains them."""
+        """Return the linearization that the moves describe, as positions of operations."""
 
 
 class ElementSearch(Search):
-    """A depth-first search over moves. It skips a configuration if an earlier one can do all that it can."""
+    """A depth-first search over moves. It skips a configuration if an earlier one allows all its continuations."""
 
     def __init__(self, elements: Elements) -> None:
         super().__init__()

@@ -20,8 +20,10 @@ ALGORITHM = "fifo"
 
 
 def fifo(operations: Sequence[Operation]) -> Decision | None:
-    """Decide about a queue. Return None if a value was enqueued twice, or if it cannot be told which
-    values the crashed dequeues took."""
+    """Decide whether the history of a queue with unique values is linearizable.
+
+    Return None if a value was enqueued twice, or if it is unclear which values the crashed dequeues removed.
+    """
     found = contents(operations, "enqueue", "dequeue", ALGORITHM)
     if not isinstance(found, Contents):
         return found
@@ -38,7 +40,10 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
 
 
 def _overtaken(held: Sequence[Held]) -> tuple[Held, Held] | None:
-    """Return two values of which the one that certainly went in first certainly came out last."""
+    """Return two values that violate FIFO order, or None.
+
+    The first value was certainly enqueued before the second, and certainly dequeued after it.
+    """
     entered = sorted(held, key=lambda one: one.put_returned)
     last: Held | None = None
     done = 0
@@ -53,8 +58,10 @@ def _overtaken(held: Sequence[Held]) -> tuple[Held, Held] | None:
 
 
 def _order(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> list[int]:
-    """Place every operation as early as the order of the values allows. The queue is empty at each
-    moment, so a moment never falls between the put and the take of a value."""
+    """Return a linearization in which each operation is as early as the order of the values allows.
+
+    moments: the times at which the queue is empty. None of them is between the enqueue and dequeue of a value
+    """
     stage_of, found_nothing = stages(held, moments)
     staged: list[list[Held]] = [[] for _ in found_nothing]
     for one, stage in zip(held, stage_of, strict=True):
@@ -67,8 +74,11 @@ def _order(held: Sequence[Held], moments: Sequence[tuple[int, int]]) -> list[int
 
 
 def _in_order(held: Sequence[Held]) -> list[Held]:
-    """Return the values in an order in which they can have come and gone: always one that no remaining
-    value has to precede. There is one, since no value overtakes another."""
+    """Return the values in an order in which they can have passed through the queue.
+
+    Each step picks a value that no remaining value must precede. Such a value always exists, because the caller has
+    checked that no two values violate FIFO order.
+    """
     numbered = range(len(held))
     puts = sorted(((held[i].put_invoked, i) for i in numbered), reverse=True)
     put_ends = sorted(((held[i].put_returned, i) for i in numbered), reverse=True)
@@ -98,8 +108,10 @@ def _in_order(held: Sequence[Held]) -> list[Held]:
 
 
 def _merged(values: Sequence[Held]) -> list[int]:
-    """Return puts and takes in the values' order, each right after the last invocation that it has to
-    wait for."""
+    """Return the positions of the enqueues and dequeues of `values`, interleaved into one linearization.
+
+    The values keep their order. Each operation is placed right after the last invocation that must precede it.
+    """
     moments: list[tuple[int, bool, int]] = []
     put_at = take_at = 0
     for one in values:
@@ -114,8 +126,10 @@ def _merged(values: Sequence[Held]) -> list[int]:
 def _deadlines(
     operations: Sequence[Operation], taken: Sequence[Held], left: Sequence[Held], empties: Sequence[int]
 ) -> list[int]:
-    """Return when each remaining value must have been taken. A value is gone by the return of a dequeue
-    that found nothing, or that took a value put in later."""
+    """Return, for each value in `left`, the rank by which a crashed dequeue must have removed it, or NEVER.
+
+    A value must be gone when a later dequeue returns empty, or when a dequeue returns a value enqueued after it.
+    """
     later = sorted(
         [(one.put_invoked, one.take_returned) for one in taken]
         + [(operations[at].invoked, operations[at].returned) for at in empties]

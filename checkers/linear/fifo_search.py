@@ -1,12 +1,12 @@
-"""The search for an order of a queue's operations where values repeat.
+"""A linearizability search for queues in which the same value may be enqueued more than once.
 
-In a queue, the element that is dequeued as the i-th was enqueued as the i-th. So the search does not decide the
-order of enqueues when they happen. It goes from element to element, and chooses which enqueue brought it and
-which dequeue took it. A wrong choice fails within a few elements, even if the queue is long.
+In a queue, the i-th element to be dequeued is the i-th that was enqueued. So the search does not order the enqueues
+in advance. For one element after another, it chooses which enqueue added it and which dequeue removed it.
+A wrong choice fails within a few elements, even if the queue is long.
 
-Each choice takes the earliest moments that are possible, since later ones allow less. Enqueues have one moment
-after another, and so do dequeues. An element is enqueued before it is dequeued. A dequeue that found nothing
-is after the dequeue of the element before it, and before the enqueue of the next one.
+Each operation gets the earliest possible linearization point, since a later one would leave fewer options. The points
+of enqueues must follow the order of the elements, and so must those of dequeues. An element is enqueued before it is
+dequeued. A dequeue that returned empty comes after the previous element's dequeue, and before the next one's enqueue.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class _Configuration(NamedTuple):
 
 
 class _Move(NamedTuple):
-    """An element's enqueue and dequeue, or a dequeue that found nothing; positions of operations."""
+    """One step of the search: the positions of an element's enqueue and dequeue, or of an empty dequeue alone."""
 
     put: int
     take: int
@@ -61,8 +61,11 @@ class _Move(NamedTuple):
 
 
 def search_fifo(operations: Sequence[Operation], limits: Limits) -> Decision | None:
-    """Decide, or return UNKNOWN with the reason when a limit is reached; None if nil is an element, since a
-    dequeue of nil then has two meanings. The operations are in order of invocation."""
+    """Decide whether a queue's operations, given in order of invocation, are linearizable.
+
+    Return UNKNOWN with the reason if a limit is reached. Return None if nil was enqueued, because a dequeue of nil
+    could then mean either that element or an empty queue.
+    """
     if any(op.f == "enqueue" and op.argument is None for op in operations):
         return None
     if culprits := taken_too_often(operations, "enqueue"):
@@ -93,7 +96,7 @@ class _Queue:
         return len(self._takes) - now.takes.first - now.takes.mask.bit_count()
 
     def moves(self, now: _Configuration) -> Iterator[_Move]:
-        """Yield what may come next, the dequeues that return first before others."""
+        """Yield the moves that are possible from `now`, starting with the dequeues that return earliest."""
         operations = self._operations
         takes, take_by = self._open(self._takes, now.takes)
         puts, put_by = self._open(self._puts, now.puts)
@@ -123,7 +126,7 @@ class _Queue:
     def _elements(
         self, take: int, then: _Configuration, puts: Sequence[int], put_by: int, take_by: int
     ) -> Iterator[_Move]:
-        """Yield the enqueues whose element the dequeue may have taken. Those that crashed come last."""
+        """Yield a move for each enqueue whose element the dequeue `take` may have removed, crashed enqueues last."""
         operations, wanted = self._operations, self._operations[take]
         latest = min(put_by, take_by)
         crashed = [
@@ -148,8 +151,11 @@ class _Queue:
                     yield _Move(at, take, after._replace(crashed_puts=then.crashed_puts.with_(number)))
 
     def _is_needless(self, at: int, tried: Sequence[int], now: int) -> bool:
-        """Return whether an equal operation was tried that returned earlier and need not happen later. Any
-        order is as good with the two exchanged."""
+        """Return whether the operation `at` can be skipped because an equivalent operation was already tried.
+
+        The other operation must have the same element, return no later, and be able to take effect just as early.
+        Swapping the two then keeps any linearization valid.
+        """
         operations = self._operations
         one = operations[at]
         return any(
@@ -177,8 +183,10 @@ class _Queue:
         return found, first_return
 
     def order(self, moves: Sequence[_Move]) -> list[int]:
-        """Return the operations by their moments, then by their elements. Elements that nobody took come
-        last in the queue."""
+        """Return the linearization that the moves describe, sorted by linearization point and then by element.
+
+        Elements that were never dequeued are enqueued last.
+        """
         operations = self._operations
         events: list[tuple[int, int, bool, int]] = []
         put_at = -1

@@ -1,9 +1,9 @@
-"""Sets that only grow, read whole or asked for one element.
+"""A linearizability check for grow-only sets, with the operations `add`, `read` and `contains`.
 
-Whole reads must contain one another, which puts every addition between two of them. Of several additions
-of an element the first to be invoked may be taken for the one that had the effect: wherever another
-stands, it can stand right before it. So what must come before what is known, and there is an order if
-that and real time together have no cycle.
+The results of reads must form a chain of subsets, which places every add between two reads. If an element was added
+several times, the add that was invoked first can be assumed to have inserted it, because it can always be moved right
+before any other add of that element. All ordering constraints are thus known. The history is linearizable if these
+constraints and the real-time order together have no cycle.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class _Calls:
 
 
 def grow_only(operations: Sequence[Operation]) -> Decision | None:
-    """Decide about a set. Return None if anything is removed from it."""
+    """Decide whether a set's history is linearizable. Return None if the history has a remove."""
     calls = _collect(operations)
     if calls is None:
         return None
@@ -119,7 +119,10 @@ def _answers(operation: Operation) -> tuple[tuple[Hashable, bool], tuple[Hashabl
 
 
 class _Order:
-    """Operations that must precede others, and barriers between them that have no time of their own."""
+    """A graph of ordering constraints between operations.
+
+    It also has barrier nodes, which separate groups of operations and have no real-time constraints.
+    """
 
     def __init__(self, operations: Sequence[Operation], barriers: int) -> None:
         self._operations = operations

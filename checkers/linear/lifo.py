@@ -1,11 +1,12 @@
-"""Last-in, first-out stacks whose values are all different, in n log n.
+"""A linearizability check in O(n log n) for stacks whose values are all different.
 
-A legal order of a stack falls apart where the stack is empty; what lies between two such moments is a
-value that goes in first and comes out last, and a legal order of the others. Leaving out values keeps an
-order legal, so any value that can be the outermost may be taken for it, and what is left falls apart
-again: the decrease and conquer of Lee and Mathur ("Efficient Decrease-and-Conquer Linearizability
-Monitoring", arXiv 2410.04581), on the spans in which values were certainly held of Abdulla, Grahn,
-Jonsson, Krishna and Mishra ("Efficient Linearizability Monitoring", PLDI 2025).
+A valid order splits into parts at the moments when the stack is empty. In each part, one outermost value is pushed
+first and popped last, and the other values form a valid order between the two. Removing values keeps an order valid,
+so the algorithm may pick any value that can be the outermost. It removes that value, and splits the rest again.
+
+This is the method of Lee and Mathur ("Efficient Decrease-and-Conquer Linearizability Monitoring", arXiv 2410.04581).
+It works on the intervals in which values were certainly on the stack, as do Abdulla, Grahn, Jonsson, Krishna and
+Mishra ("Efficient Linearizability Monitoring", PLDI 2025).
 """
 
 from __future__ import annotations
@@ -30,8 +31,10 @@ ALGORITHM = "lifo"
 
 
 def lifo(operations: Sequence[Operation]) -> Decision | None:
-    """Decide about a stack. Return None if a value was pushed twice, or if it cannot be told which values
-    the crashed pops took."""
+    """Decide whether the history of a stack with unique values is linearizable.
+
+    Return None if a value was pushed twice, or if it is unclear which values the crashed pops removed.
+    """
     found = contents(operations, "push", "pop", ALGORITHM)
     if not isinstance(found, Contents):
         return found
@@ -62,8 +65,11 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
 def _staged(
     steps: Sequence[tuple[Held, bool]], held: Sequence[Held], moments: Sequence[tuple[int, int]]
 ) -> list[int]:
-    """Add to the order the pops that found nothing, between its stages, and the values that may have been
-    there for a moment only: each of those is popped as soon as it is pushed, which fits in any order."""
+    """Complete the order in `steps` to a linearization, and return the positions of its operations.
+
+    Pops that returned empty are inserted at `moments`, where the stack is empty. A value whose push and pop are
+    concurrent is popped right after it is pushed, which is valid at any point of the order.
+    """
     values = [one for one, _ in steps]
     brief = [one for one in held if not lasts(one)]
     stage_of, found_nothing = stages([*values, *brief], moments)

@@ -1,5 +1,8 @@
-"""Takes a stack's values off from the outside. Trees are complete and binary, in arrays: a node's
-children are 2i and 2i + 1, and its leaves are the last half."""
+"""The kernels of lifo.py, which order a stack's operations by repeatedly removing the outermost value.
+
+The trees are complete binary trees stored in arrays. Node i has the children 2i and 2i + 1, and the second half of
+the array holds the leaves.
+"""
 
 from __future__ import annotations
 
@@ -130,7 +133,7 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
 
 @njit(cache=True)
 def _cover(place: Any, count: int) -> Any:
-    """Build a segment tree that counts how many values are certainly held at each place.
+    """Build a segment tree that counts the values that are certainly on the stack after each event.
 
     Each node has the minimum and the maximum below it, and an amount that applies to all of its leaves. A leaf's
     count is its stored count plus the amounts of all nodes above it.
@@ -182,7 +185,7 @@ def _add(cover: Any, node: int, by: int) -> None:
 
 @njit(cache=True)
 def _next(cover: Any, at: int, covered: bool) -> int:
-    """Return the first place from `at` that is covered, or that is not."""
+    """Return the first leaf from `at` on whose count is positive if `covered` is set, and zero otherwise."""
     leaves: int = cover.shape[1] // 2
     node, above = at + leaves, 0
     ancestor = node // 2

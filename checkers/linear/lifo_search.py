@@ -1,11 +1,11 @@
-"""The search for an order of a stack's operations where values repeat.
+"""A linearizability search for stacks in which the same value may be pushed more than once.
 
-The search does not decide the order of pushes when they happen. It goes from pop to pop, and chooses which push
-brought the element and when. What was pushed between that moment and the pop has to be popped before; so from
-then on, no other element can have been pushed there. Each push that returned must still have a moment left.
+The search does not order the pushes in advance. For one pop after another, it chooses which push added the element,
+and at which moment. Everything pushed between that moment and the pop must already have been popped, so no remaining
+push may be placed in that interval. Each completed push must still have a possible moment outside such intervals.
 
-Each choice takes the best moment that is possible: the earliest for a pop, the latest for a push, since others
-leave fewer moments to the rest. A pop that found nothing leaves no moment before it.
+A pop gets the earliest possible moment and a push the latest, since that leaves the most moments to other operations.
+No remaining push may be placed before a pop that returned empty.
 
 Moments are numbered: moment i begins when the i-th operation is invoked.
 """
@@ -51,8 +51,11 @@ class _Move(NamedTuple):
 
 
 def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | None:
-    """Decide, or return UNKNOWN with the reason when a limit is reached; None if nil is an element, since a pop
-    of nil then has two meanings. The operations are in order of invocation."""
+    """Decide whether a stack's operations, given in order of invocation, are linearizable.
+
+    Return UNKNOWN with the reason if a limit is reached. Return None if nil was pushed, because a pop of nil could
+    then mean either that element or an empty stack.
+    """
     if any(op.f == "push" and op.argument is None for op in operations):
         return None
     if culprits := taken_too_often(operations, "push"):
@@ -111,8 +114,11 @@ class Stack:
             self._push_order[at] += rng.uniform(0, wide * usual) - late * op.crashed
 
     def _found_nothing(self) -> list[tuple[int, int, int]]:
-        """Return the pops that found nothing, the first to return first, each with masks of the pushes that had taken
-        effect before, and of what was invoked before it returned."""
+        """Return a tuple for each pop that returned empty, in order of return.
+
+        A tuple has the pop's position, a mask of the pushes that completed before the pop was invoked, and a mask of
+        the operations that were invoked before the pop returned.
+        """
         found, before = [], 0
         pushes = sorted(_positions(self._returned_pushes), key=self._last.__getitem__, reverse=True)
         for pop in sorted(_positions(self._popped[None])):
@@ -122,8 +128,10 @@ class Stack:
         return sorted(found, key=lambda one: one[2])
 
     def _spares(self, value: Hashable) -> list[int]:
-        """Return how many equal elements crashed pops can have taken by each moment, so that enough are left for
-        the pops that returned."""
+        """Return, for each moment, how many copies of `value` crashed pops can have removed by then.
+
+        The count leaves enough copies for the completed pops that returned this value.
+        """
         change = [0] * self.count
         for at, op in enumerate(self._operations):
             if op.f == "push":
@@ -139,7 +147,7 @@ class Stack:
         return (self._pops & ~now.done).bit_count()
 
     def moves(self, now: _Configuration) -> Iterator[_Move]:
-        """Yield what may come next: the pops that return first before others, and crashed ones last."""
+        """Yield the moves that are possible from `now`: pops that return earliest come first, and crashed pops last."""
         pops, by = self._open(self._pops & ~now.done)
         tried: list[int] = []
         for pop in pops:
@@ -163,8 +171,10 @@ class Stack:
             yield from self._elements(now, first, by, self._returned_pushes)
 
     def _open(self, pops: int) -> tuple[list[int], int]:
-        """Return the pops of a mask that were invoked before the first return of one of them, and the last moment
-        before that return."""
+        """Return the pops in the mask `pops` that may take effect next, and the last moment at which they can.
+
+        These are the pops that were invoked before any pop in the mask returned.
+        """
         by, found = self.count, []
         while pops:
             pop = (pops & -pops).bit_length() - 1
@@ -176,7 +186,10 @@ class Stack:
         return sorted(found, key=self._pop_order.__getitem__), by
 
     def _elements(self, now: _Configuration, pop: int, by: int, pushes: int) -> Iterator[_Move]:
-        """Yield the pushes whose element the pop may have taken: first those after which most moments are left."""
+        """Yield a move for each push whose element `pop` may have removed.
+
+        Pushes that leave the most moments to the remaining operations come first.
+        """
         operations, last = self._operations, self._last
         # The last element that is in the stack for certain: no other can be popped that was pushed before it.
         moment = max(now.now, pop)
@@ -213,12 +226,14 @@ class Stack:
         return (~closed & (2 << min(self._last[push], by)) - (1 << push)).bit_length() - 1
 
     def _taken(self, now: _Configuration, element: Hashable) -> int:
-        """Return how many equal elements crashed pops took."""
+        """Return how many copies of `element` crashed pops have removed in the configuration `now`."""
         return (self._pushed[element] & now.done).bit_count() - (self._popped[element] & now.done).bit_count()
 
     def _can_be_empty(self, done: int, *, later: bool) -> bool:
-        """Return whether there are pops enough for all elements that must be gone when a pop finds nothing: the
-        next such pop, or also all `later` ones."""
+        """Return whether enough pops remain to empty the stack before the next pop that returned empty.
+
+        later: check all remaining pops that returned empty, not only the next one
+        """
         for empty, before, by in self._empties:
             if not done >> empty & 1:
                 if not self._are_pops_enough(before & ~done, by & ~done):
@@ -242,8 +257,11 @@ class Stack:
         return all(self._last[push] >= popped for push in _positions(left))
 
     def order(self, moves: Sequence[_Move]) -> list[int]:
-        """Return the operations by their moments. At each moment, elements that are popped at once come first,
-        then those that are popped later, the last ones first."""
+        """Return the linearization that the moves describe, as positions of operations sorted by moment.
+
+        Within one moment, the elements that are pushed and popped in that moment come first. The pushes of the other
+        elements follow, in the reverse order of their pops.
+        """
         events: list[tuple[int, bool, int, int]] = []
         for number, move in enumerate(moves):
             if move.push != _NOTHING:

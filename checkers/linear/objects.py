@@ -51,12 +51,14 @@ _LOOKS, _LISTS, _STORES, _SWAPS = range(1, 5)
 def objects(
     model: Model, calls: Sequence[Call], *, keyed: bool | None = None, nil_is_unrecorded: bool = False
 ) -> dict[Hashable, list[Operation]]:
-    """Return each object's operations in order of invocation, by key; by ALONE if there is only one
-    object.
+    """Return a dict from each object's key to its operations, in order of invocation.
 
-    keyed: whether values are [key, …]; None: as the model says, else as the history looks
-    nil_is_unrecorded: a read of nil is one whose value the client did not record
-    Raises HistoryError for an operation that the model does not know, or whose value has another shape.
+    If the history has only one object, its key is ALONE.
+
+    keyed: whether values are [key, …]. If None, the model decides, or else the shape of the values
+    nil_is_unrecorded: whether a read of nil means that the client did not record the value
+
+    Raises HistoryError for an operation that the model does not know, or whose value has the wrong shape.
     """
     split = Objects(model, calls, keyed=keyed, nil_is_unrecorded=nil_is_unrecorded)
     found = {key: split.operations(key) for key in split.calls}
@@ -64,8 +66,10 @@ def objects(
 
 
 class Objects:
-    """The calls on each object, from which its operations are made when they are needed. Takes the arguments of
-    `objects`, and raises its errors."""
+    """A history's calls, grouped by object and converted to operations on demand.
+
+    It takes the same arguments and raises the same errors as the function `objects`.
+    """
 
     def __init__(
         self, model: Model, calls: Sequence[Call], *, keyed: bool | None, nil_is_unrecorded: bool
@@ -95,12 +99,15 @@ class Objects:
         return found
 
     def in_order(self) -> list[Hashable]:
-        """Return the keys for which operations were made, in the order of their first ones."""
+        """Return the keys whose operations have been converted so far, sorted by each key's first operation."""
         return sorted(self._first_rows, key=self._first_rows.__getitem__)
 
     def _rank(self, calls: Calls) -> None:
-        """Note each row's place in the order of its own object. Some algorithms walk through all ranks, so ranks of
-        the whole history would make each object cost as much as all."""
+        """Number the invocations and returns of one object in real-time order, and store these ranks.
+
+        Ranks are counted per object because some algorithms iterate over all ranks. With ranks of the whole history,
+        each object would take as long as all objects together.
+        """
         index, time, types = calls.table.columns("index", "time_ns", "type")
         ends, ranks = calls.ends, self._ranks
         rows = [end for row in calls.rows if (end := ends[row]) != OPEN and types[end] != "info"]
@@ -176,7 +183,7 @@ class Objects:
 
 
 def returns_of(model: Model, name: str) -> Returns:
-    """Return what the result of a client's method means, for an operation of this name."""
+    """Return the function that converts a client method's result into a history entry, for the operation `name`."""
     if model.returns is None:
         return query if name in model.reads else nothing if name in model.blind else answer
     f = _ALIASES.get(model.name, {}).get(name, name)
@@ -209,22 +216,30 @@ def _by_key(calls: Calls) -> dict[Hashable, Calls]:
 
 
 def has_deletes(calls: Iterable[Call]) -> bool:
-    """Return whether keys are deleted. A read of nil then found nothing, whatever the file's format."""
+    """Return whether any call deletes a key.
+
+    In such a history, a read of nil means that the key was absent, whatever the file's format.
+    """
     if isinstance(calls, Calls) and DELETE not in calls.table.distinct("f"):
         return False
     return any(call.invoke.f == DELETE for call in calls)
 
 
 def is_keyed(model: Model, calls: Sequence[Call], keyed: bool | None) -> bool:
-    """Return whether the calls are on many objects: as `keyed` says, else the model, else as they look."""
+    """Return whether the values are [key, …] of several objects.
+
+    `keyed` decides unless it is None. Otherwise the model decides, or else the shape of the values.
+    """
     if keyed is None:
         keyed = model.keyed
     return _looks_keyed(calls) if keyed is None else keyed
 
 
 def _looks_keyed(calls: Sequence[Call]) -> bool:
-    """Return whether every value is [key, value]; that of a compare-and-set [key, [old, new]], or
-    [key, old, new]."""
+    """Return whether every invocation's value has the form [key, value].
+
+    For a compare-and-set, the form must be [key, [old, new]] or [key, old, new].
+    """
     calls = Calls.of(calls)
     fs, values = calls.table.columns("f", "value")
     for row in calls.rows:
@@ -283,8 +298,7 @@ def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
 def failed_writes(
     model: Model, calls: Sequence[Call], keyed: bool | None
 ) -> dict[tuple[Hashable, Hashable], Call]:
-    """Return the calls that were recorded as failed, by their object's key and the value they would have
-    brought.
+    """Return the updates that were recorded as failed, indexed by (key, the value that they tried to write).
 
     keyed: as in `objects`
     """
@@ -312,8 +326,12 @@ def _function(model: Model, name: str) -> str:
 def _meaning(
     model: Model, name: str, kind: str, error: str | None, values: tuple[Any, Any]
 ) -> tuple[str, Any, Any, str] | None:
-    """Return the f, argument, result and `called` of a call's operation; None if it failed, and so did not happen.
-    values: those of invocation and completion, without the key. Raises ValueError."""
+    """Return the fields `f`, `argument`, `result` and `called` of the Operation for one call.
+
+    Return None if the call failed and so did not happen. Raises ValueError if the call does not fit the model.
+
+    values: the values of the invocation and of the completion, without the key
+    """
     invoked, completed = values
     f = _function(model, name)
     deletes = name == DELETE != f

@@ -65,12 +65,12 @@ class Decision:
 
     validity:  YES, NO or UNKNOWN
     algorithm: its name, such as "zones"
-    order:     of a yes, the certificate: positions in the given operations, in an order that explains
-               them; holds every operation that returned, and those crashed ones that took effect
-    culprits:  of a no, positions of operations that contradict each other; may be more than needed, and
-               empty if the algorithm cannot tell
-    kind:      of a no, a short stable name, such as "stale-read", if the algorithm can tell
-    reason:    of an unknown, why, and how far the search got
+    order:     for YES, a linearization as positions in the given operations. It contains every completed operation,
+               and the crashed operations that took effect
+    culprits:  for NO, the positions of operations that contradict each other. There may be more than needed, or
+               none if the algorithm cannot tell
+    kind:      for NO, a short stable name such as "stale-read", if the algorithm can tell
+    reason:    for UNKNOWN, why the search stopped and how far it got
     """
 
     validity: Validity
@@ -92,27 +92,29 @@ Algorithm = Callable[[Sequence[Operation]], Decision | None]
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """What an object may do: an initial state, and a step.
+    """The sequential specification of an object: an initial state and a step function.
 
-    step(state, operation) gives the state after the operation, or IMPOSSIBLE where it cannot have had its
-    result in that state. A result that is UNKNOWN constrains nothing. It is pure; states are hashable.
+    step(state, operation) returns the state after the operation, or IMPOSSIBLE if the operation cannot have had its
+    result in that state. An UNKNOWN result is possible in any state. `step` must be pure, and states must be hashable.
 
-    functions: names of the operations it understands, empty for any
-    reads:     those that never change the state
-    blind:     those that are always possible and return nothing about the state: a history of nothing else
+    functions: the names of the operations that the model supports; empty means any name
+    reads:     the operations that never change the state
+    blind:     the operations that are always possible and return nothing about the state. A history with only these
                cannot show a violation
-    produces:  the values that an operation brings into the object, so that observing them needs it
-    observes:  the values that an operation saw; None: it may have depended on any operation at all
-    effects:   instead of the two, where it takes a whole history to tell: each operation's Effect. With all
-               that hangs on a name that it changed, an operation may leave a valid history, which stays
-               valid: the model argues why
-    settle:    of one object's operations, what makes one state of all those that none of them can tell apart
-    needless:  positions of crashed operations that a history is as valid without
-    by_process: whether the step looks at the operation's process
-    keyed:     whether values are [key, …] of many independent objects: always, never, or as the history looks
-    algorithms: exact and polynomial, tried in order before any search
-    returns:   the operations that carry an answer, each with what the result of a client's method means
-               (checkers/prepare/returns.py). None: a read's argument is its key, and all but the blind ones answer
+    produces:  returns the values that an operation writes. An operation that sees them depends on the writer
+    observes:  returns the values that an operation saw, or None if it may depend on any operation
+    effects:   returns each operation's Effect, and replaces `produces` and `observes` where dependencies need the
+               whole history. A valid history must stay valid if an operation is removed together with all operations
+               that depend on what it changed. Each model explains why that holds
+    settle:    takes one object's operations, and returns a function that maps all states which these operations
+               cannot distinguish to a single state
+    needless:  returns the positions of crashed operations that can be removed without changing the verdict
+    by_process: whether `step` uses the operation's process
+    keyed:     whether values are [key, …] of many independent objects; None: decide by the shape of the values
+    algorithms: exact polynomial-time algorithms, which are tried in order before any search
+    returns:   maps each operation that has a result to a function that interprets the result of a client's method
+               (checkers/prepare/returns.py). If None, a read's argument is its key, and all operations except the
+               blind ones have a result
     """
 
     name: str
@@ -135,8 +137,11 @@ class Model:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The CPU time and memory that judging one history may take. `ends_s` is a time.process_time() time. Other
-    work on the machine takes nothing from it, nor does compiling code or loading what was compiled before."""
+    """The CPU time and memory that judging one history may take.
+
+    `ends_s` is a deadline on the clock time.process_time(), so other processes do not use up the budget.
+    Time spent on compiling kernels, or on loading compiled kernels, does not count either.
+    """
 
     ends_s: float = field(default_factory=lambda: time.process_time() + 30.0)
     memory_bytes: int = 2_000_000_000

@@ -12,12 +12,13 @@ from crosswind.checkers.linear.registers import Registers
 
 
 def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]:
-    """Return positions of operations in an order that explains them.
+    """Extend the result of the register search to a full linearization, and return the positions of its operations.
 
-    `found` holds, in order, the operations that changed the state for others to see, each with the rank
-    of the return that called for it. A crashed operation is given as -2 - its class. All other operations
-    find their place here: reads in the first state that shows what they saw; writes that were never seen
-    right before a write that took effect while they were open, or where they change nothing.
+    `found` lists, in order, the updates whose values other operations saw. Each comes with the rank of the return at
+    which the search chose it. A crashed operation is encoded as -2 minus its class.
+
+    The other operations are inserted as follows. A read goes to the first state that matches its result. A write that
+    was never seen goes right before a concurrent write, or to a point where it does not change the value.
     """
     class_of, kinds, first, _ = problem.classes
     path = list(_named(problem, found))
@@ -49,7 +50,7 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
 
 
 def _named(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
-    """Replace classes by operations: of equal crashed operations, those invoked first."""
+    """Yield `found` with each class of crashed operations replaced by its earliest operation not yet used."""
     crashed: dict[int, Iterator[int]] = {}
     for op, rank in found:
         if op >= 0:

@@ -1,9 +1,10 @@
-"""Operations whose places in the only possible order are known.
+"""Linearizability checks for histories that determine the order of their operations, so that no search is needed.
 
-Then they are linearizable exactly if none that stands later had returned before one that stands earlier
-was invoked (Herlihy and Wing, TOPLAS 1990, §2): one sort and a running minimum. For lists that are
-appended to and read whole, a read tells the places of all that came before it (the idea of Elle:
-Kingsbury and Alvaro, VLDB 2020, §4), and an append that reports its log index tells its own.
+An operation's index in that order is called its place. The history is linearizable exactly if the order respects
+real time (Herlihy and Wing, TOPLAS 1990, §2), which takes one sort and a running minimum to check.
+
+For append-only lists, a read of the whole list reveals the places of all earlier appends (the idea of Elle: Kingsbury
+and Alvaro, VLDB 2020, §4). An append that reports its log index reveals its own place.
 """
 
 from __future__ import annotations
@@ -21,10 +22,11 @@ Name = Callable[[Operation, Operation], str]
 
 
 def in_places(operations: Sequence[Operation], places: Sequence[int | None]) -> list[int] | tuple[int, int]:
-    """Return the operations' positions sorted by place, leaving out those without a place.
+    """Return the operations' positions, sorted by `places`, which gives each operation's index in the required order.
 
-    If that order contradicts real time, return a pair (a, b) instead: a returned before b was invoked, but has the
-    greater place. Operations that share a place must be possible in any order there.
+    Operations whose place is None are left out. Operations with the same place must be valid in any order.
+    If the order contradicts real time, return a pair (a, b) instead: a returned before b was invoked, but must come
+    after b.
     """
     order = [at for at, place in enumerate(places) if place is not None]
     order.sort(key=[operation.invoked for operation in operations].__getitem__)
@@ -46,8 +48,10 @@ def decide(
     name: Name,
     witnesses: Iterable[int] = (),
 ) -> Decision:
-    """Decide about operations that can have no other places. `witnesses` are positions of the operations
-    that show this."""
+    """Return YES if the only possible order of the operations, given by `places`, respects real time, and else NO.
+
+    witnesses: the positions of the operations that prove this order. A NO includes them among its culprits
+    """
     order = in_places(operations, places)
     if isinstance(order, list):
         return Decision(Validity.YES, algorithm, order=order)
@@ -61,8 +65,10 @@ def no(algorithm: str, kind: str, culprits: Iterable[int]) -> Decision:
 
 
 def append_by_content(operations: Sequence[Operation]) -> Decision | None:
-    """Decide about appends to a list and reads of all of it. Return None if an element was appended
-    twice."""
+    """Decide whether an append-only list is linearizable, taking the order of appends from the longest read.
+
+    Return None if an element was appended twice.
+    """
     appends: dict[Hashable, int] = {}
     reads: list[int] = []
     for at, operation in enumerate(operations):
@@ -109,9 +115,11 @@ def _is_list(read: Operation) -> bool:
 
 
 def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
-    """Decide as append_by_content does, by the log indices that acknowledged appends report, which order
-    equal elements too. Return a yes or None: what the log indices do not explain may have another
-    explanation."""
+    """Decide whether an append-only list is linearizable, taking the order of appends from their log indices.
+
+    Unlike append_by_content, this also works if an element was appended twice. Return YES or None, but never NO,
+    because another order may be valid where the order of the log indices is not.
+    """
     acknowledged: list[int] = []
     crashed: dict[Hashable, list[int]] = {}
     reads: list[int] = []
@@ -144,7 +152,7 @@ def append_by_witness(operations: Sequence[Operation]) -> Decision | None:
 
 
 def _read_by(operations: Sequence[Operation], reads: Sequence[int], length: int) -> list[int]:
-    """Return for each element of the content the least log index reported by a read that shows it."""
+    """Return, for each element of the longest read, the lowest log index reported by a read that contains it."""
     least = [NEVER] * (length + 1)
     for at in reads:
         shown = len(operations[at].result or ())
@@ -162,8 +170,10 @@ def _log(
     content: Sequence[Hashable],
     read_by: Sequence[int],
 ) -> list[int] | None:
-    """Return the acknowledged appends by their log indices, with crashed ones where the content shows
-    them."""
+    """Return the positions of the appends in log order, or None if they cannot produce the list `content`.
+
+    Acknowledged appends are ordered by log index. Crashed appends are inserted where `content` has their elements.
+    """
     log: list[int] = []
     done = 0
     for element, latest in zip(content, read_by, strict=True):

@@ -10,9 +10,13 @@ from crosswind.checkers.linear.depth_first_tables_kernels import more_room, regi
 
 
 def search_register(kind: Any, a: Any, b: Any, invoked: Any, returned: Any, values: int, limit: int) -> int:
-    """Return depth_first_layout.DONE, BLOCKED, BUDGET (after so many configurations) or CROWDED (too many
-    operations at once). Columns are as in zones_kernels.Calls, with kind 3 for a compare-and-set that
-    failed; value 0 is the initial one."""
+    """Search for a linearization of one register, and return a status from depth_first_layout.
+
+    DONE means that one exists, and BLOCKED that none does. BUDGET means that `limit` configurations were visited,
+    and CROWDED that too many operations were concurrent.
+
+    The columns are as in zones_kernels.Calls, with kind 3 for a failed compare-and-set. Value 0 is the initial value.
+    """
     class_of, kinds, first, second = register_classes(kind, a, b, returned, values)
     events, operations, classes, table, now, spare, here, enough = tables(
         class_of, kinds, first, second, invoked, returned, values

@@ -28,8 +28,10 @@ _MANY_NAMES = 64
 
 
 def effects(model: Model, operations: Sequence[Operation]) -> Sequence[Effect]:
-    """Return what each operation changed and what it depended on, as the model says. If the model says
-    nothing, any operation but a read may have changed anything, so it stays."""
+    """Return what each operation changed and what it depended on, according to the model.
+
+    If the model does not specify this, every operation except a read may have changed anything, and cannot be removed.
+    """
     if model.effects is not None:
         return model.effects(operations)
     return [_effect(model, operation) for operation in operations]
@@ -44,8 +46,11 @@ def _effect(model: Model, operation: Operation) -> Effect:
 
 
 def cut(model: Model, operations: Sequence[Operation], rank: int) -> tuple[list[int], list[Operation]]:
-    """Return the history up to a rank: positions, and the operations as they were known then. Reads in
-    progress are left out, since they returned nothing."""
+    """Return the prefix of the history up to `rank`, as a list of positions and a list of operations.
+
+    Operations that were pending at that rank become crashed operations. Pending reads are left out, since they had
+    not returned anything yet.
+    """
     positions = [
         at
         for at, operation in enumerate(operations)
@@ -62,8 +67,10 @@ def _as_known(operation: Operation, rank: int) -> Operation:
 
 
 class Removals:
-    """The parts of a history that prove something about the whole: those that hold every operation that
-    one of theirs depends on. They are called closed."""
+    """Finds the closed subsets of a history: those that contain every dependency of their operations.
+
+    If a closed subset is not linearizable, the whole history is not linearizable either.
+    """
 
     def __init__(self, model: Model, operations: Sequence[Operation]) -> None:
         self._model = model
@@ -86,7 +93,7 @@ class Removals:
                 self._observers[name].append(at)
 
     def closure(self, positions: Iterable[int]) -> set[int]:
-        """Return the smallest closed part with these positions and those that always stay."""
+        """Return the smallest subset that has `positions`, all unremovable operations, and all their dependencies."""
         kept = self.with_values([*positions, *self.fixed])
         if any(self._observed[at] is None for at in kept):
             producers = (at for mine in self._producers.values() for at in mine)
@@ -94,8 +101,10 @@ class Removals:
         return kept
 
     def without(self, kept: set[int], leaving: Iterable[int]) -> set[int] | None:
-        """Return a closed part without `leaving` and all that depends on it; None if one of those must
-        stay."""
+        """Return `kept` without the operations in `leaving` and without all operations that depend on them.
+
+        Return None if one of these operations cannot be removed.
+        """
         gone: set[int] = set()
         names: set[Hashable] = set()
         waiting = list(leaving)
@@ -123,7 +132,7 @@ class Removals:
         return self._observed[at] or ()
 
     def part(self, kept: Iterable[int]) -> list[int]:
-        """Return the closed part in order of position, without crashed operations that it does not need."""
+        """Return the positions in `kept`, sorted, without the crashed operations that cannot affect the verdict."""
         positions = sorted(kept)
         if self._model.needless is None:
             return positions
@@ -131,7 +140,7 @@ class Removals:
         return [at for index, at in enumerate(positions) if index not in needless]
 
     def with_values(self, positions: Iterable[int]) -> set[int]:
-        """Add every operation that wrote a value seen by one of these, and so on."""
+        """Return `positions` plus, transitively, every operation that wrote a value which one of them saw."""
         kept: set[int] = set()
         names: set[Hashable] = set()
         waiting = list(positions)

@@ -1,8 +1,7 @@
-"""The search for an order that explains what one object did, for any model.
+"""Chooses and runs a search for a linearization of one object's operations.
 
-Every model is searched in plain Python (`wing_gong.py`), queues and stacks by their own rules (`fifo_search.py`,
-`lifo_search.py`). Where registers need long searches, compiled code that knows their rules takes over
-(`depth_first.py`).
+The general search in plain Python (`wing_gong.py`) works for any model. Queues and stacks have their own searches
+(`fifo_search.py`, `lifo_search.py`). Registers that need a long search use a compiled one (`depth_first.py`).
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ _REGISTER = frozenset({"read", "write", "cas", "miss", "get", "put"})
 
 
 def search(model: Model, operations: Sequence[Operation], limits: Limits) -> Decision:
-    """Decide, or return UNKNOWN with the reason when a limit of time or memory is reached.
+    """Decide whether the operations, given in order of invocation, are linearizable.
 
-    The operations are in order of invocation.
+    Return UNKNOWN with the reason if the time or memory limit is reached.
     """
     from crosswind.checkers.models import queue, stack
 

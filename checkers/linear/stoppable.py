@@ -20,8 +20,11 @@ class MemoryIsUp(Exception):
 def stoppable(
     run: Callable[..., int], arrays: tuple[Any, ...], control: Any, stop: int, limits: Limits
 ) -> int:
-    """Return what `run` returns, which it does soon after control[stop] was set. It runs in its own
-    thread, without the interpreter's lock."""
+    """Call `run(*arrays)` in a separate thread, and return its result.
+
+    When time runs out or the user interrupts, control[stop] is set to 1, and `run` must then return soon.
+    `run` must release the GIL while it works.
+    """
     found: list[int] = []
     thread = threading.Thread(target=lambda: found.append(int(run(*arrays))), daemon=True)
     thread.start()

@@ -1,10 +1,9 @@
-"""Texts that are put and appended to, where the text of each is found again in what was read.
+"""A linearizability check for strings with put, append and get, where each written string is recognizable in reads.
 
-A text that was read names the put that it began with and the order of the appends since, so all that was
-seen of one put has its places (checkers/linear/places.py), and takes effect with nothing else in
-between. Between those groups the order is that of the zones of Gibbons and Korach ("Testing Shared
-Memories", SIAM J. Computing 26(4), 1997, §4): one goes before another if some of it had returned before
-some of the other was invoked.
+A string that was read reveals the put that it started with, and the order of the appends since. So a put, these
+appends and their reads form a group with a known order (checkers/linear/places.py), and no other operation takes effect
+inside the group. The groups are ordered like the zones of Gibbons and Korach ("Testing Shared Memories", SIAM J.
+Computing 26(4), 1997, §4): group A precedes group B if an operation of A returned before an operation of B was invoked.
 """
 
 from __future__ import annotations
@@ -22,11 +21,13 @@ ALGORITHM = "texts"
 
 @dataclass(slots=True)
 class _Group:
-    """One put, or the initial text, with the reads that saw it; or a write that no read saw.
+    """Operations that take effect consecutively: a put, or the initial text, with the appends and reads that follow.
 
-    longest: the longest text read of it
-    reads:   positions, longest first
-    places:  of each position in the operations
+    A write that no read saw is a group by itself.
+
+    longest: the longest text that one of the group's reads returned
+    reads:   the positions of the reads, those with the longest text first
+    places:  maps the position of each operation to its index in the group's order
     """
 
     longest: str = ""
@@ -35,9 +36,11 @@ class _Group:
 
 
 def texts(operations: Sequence[Operation]) -> Decision | None:
-    """Decide about puts, appends and gets of a text. Return None for any other operation, and if one
-    written text begins with another one, since a text that was read could then be understood in several
-    ways."""
+    """Decide whether a history of puts, appends and gets on one string is linearizable.
+
+    Return None if it has any other operation. Also return None if one written string is a prefix of another, because
+    the result of a read could then be split into writes in several ways.
+    """
     writes: dict[str, int] = {}
     gets: list[int] = []
     for at, operation in enumerate(operations):
@@ -119,8 +122,10 @@ def _write_at(writes: dict[str, int], lengths: Sequence[int], text: str, start: 
 
 
 def _explain(operations: Sequence[Operation], groups: Sequence[_Group], beginning: bool) -> Decision:
-    """Place the groups one after the other: always one that no other has to precede. The group of the
-    initial text, if there is one, comes first."""
+    """Order the groups of operations by real time, and return YES with the linearization, or NO if that fails.
+
+    Each step picks a group that no remaining group must precede. The group of the initial text, if any, comes first.
+    """
     orders: list[list[int]] = []
     for group in groups:
         members = list(group.places)

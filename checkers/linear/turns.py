@@ -1,8 +1,8 @@
-"""Searches that can be continued, and how to take turns between them.
+"""Resumable searches, and a strategy that alternates one complete search with short randomized ones.
 
-Where values repeat, a wrong choice may show much later, and a search gets lost. So it takes turns with short
-searches, which try the operations in slightly different orders (Gomes, Selman and Kautz, 1998). They often find an
-order soon. That there is none is told only by a search that has tried everything.
+If values repeat, a wrong choice may fail only much later, and a search wastes its time on the consequences. So the main
+search alternates with short searches that try the operations in slightly different orders (Gomes, Selman and Kautz,
+1998). These often find a linearization quickly. Only a search that has tried everything proves that none exists.
 """
 
 from __future__ import annotations
@@ -45,10 +45,13 @@ class Search(ABC):
 
     @abstractmethod
     def progress(self) -> str:
-        """Say how much the longest order explains, such as "7 of 9 operations"."""
+        """Describe how many operations the search has linearized at best, such as "7 of 9 operations"."""
 
     def close(self) -> None:
-        """Free the memory now. A search and its generators refer to each other, and would wait for the collector."""
+        """Free the search's memory now.
+
+        A search and its generators form a reference cycle, which otherwise only the garbage collector would free.
+        """
         vars(self).clear()
 
     def exhausted(self, limits: Limits, max_configurations: int, others: int = 0) -> str:
@@ -74,7 +77,10 @@ def take_turns(
     limits: Limits,
     max_configurations: int = MOST_CONFIGURATIONS,
 ) -> Decision:
-    """Alternate between the search and randomized searches of `short` configurations each. Close it at the end."""
+    """Alternate between `search` and randomized searches of `short` configurations each, and return the decision.
+
+    `search` is closed at the end.
+    """
     rng = random.Random(0)
     turn, others = short, 0
     with closing(search):

@@ -11,7 +11,7 @@ _PLAIN = frozenset({int, str, NoneType})
 
 
 class Typed:
-    """A value that Python would consider equal to one of another type."""
+    """A wrapper for a bool or a float, which keeps it distinct from equal values of other types, such as 1 and True."""
 
     __slots__ = ("_key", "value")
 

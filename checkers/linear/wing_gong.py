@@ -1,18 +1,18 @@
 """The search for a linearization in plain Python, for any model.
 
-Wing and Gong, "Testing and verifying concurrent objects" (1993): invocations and returns stand in a list, in
-order of time. An operation that takes effect leaves the list. Only those invoked before the first return
-that is left can be next. Lowe, "Testing for linearizability" (2017): the search never enters a
-configuration twice, that is the same operations having led to the same state.
+It follows Wing and Gong, "Testing and verifying concurrent objects" (1993). Invocations and returns are kept in a list,
+in order of time. An operation that takes effect is removed from the list. Only operations that were invoked before the
+first remaining return can be next. As in Lowe, "Testing for linearizability" (2017), the search never visits a
+configuration twice. A configuration is a set of linearized operations together with the resulting state.
 
-What keeps the number of configurations small:
+These rules keep the number of configurations small:
 
-- A read takes effect as soon as the state is the one that it saw.
-- Of equal operations the one that returns first takes effect first. Any other order is as good with the two
-  exchanged.
-- Where values repeat, it takes turns with short searches (`turns.py`).
-- Operations that crashed are tried last. A configuration is not entered if another one, with the same state
-  and the same operations that returned, has used no other crashed operations than this one.
+- A read takes effect as soon as the state matches its result.
+- Among equal operations, the one that returns first takes effect first. Swapping two of them into this order keeps
+  any linearization valid.
+- The search alternates with short randomized searches (`turns.py`), which helps when values repeat.
+- Crashed operations are tried last. A configuration is skipped if an earlier one had the same state and the same
+  completed operations, and used only a subset of its crashed operations.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ def wing_gong(
     limits: Limits,
     max_configurations: int = MOST_CONFIGURATIONS,
 ) -> Decision:
-    """Decide whether the operations are linearizable. UNKNOWN, with the reason, if a limit ends the search.
+    """Decide whether the operations are linearizable. Return UNKNOWN with the reason if a limit is reached.
 
-    The culprits of a no are the operations invoked before the return that no order gets past. They contradict
-    each other without the rest of the history.
+    For a NO, the culprits are the operations invoked before the furthest return that the search reached.
+    They contradict each other even without the rest of the history.
     """
     search = partial(WingGong, model, operations)
     return take_turns(search(), search, max(_SHORT, 4 * len(operations)), limits, max_configurations)
@@ -53,8 +53,10 @@ def wing_gong(
 
 @dataclass(slots=True)
 class _Crashed:
-    """Equal operations that crashed, in order of invocation. They are used in this order, since none can do
-    what an earlier one cannot."""
+    """A group of equal crashed operations, in order of invocation.
+
+    The search uses them in this order, because an earlier one can take effect whenever a later one can.
+    """
 
     positions: list[int]
     used: int = 0
@@ -63,10 +65,9 @@ class _Crashed:
 class WingGong(Search):
     """The Wing and Gong search. A configuration is the operations that have taken effect, and the resulting state.
 
-    Entries are the invocations and returns of the operations that returned, in order of time. They form a
-    doubly linked list between a head and an end. The effects of operations that returned are stored as the
-    number of the first one that has had none, and a mask of those after it: that is small, however long the
-    history is.
+    The invocations and returns of the completed operations form a doubly linked list, in order of time.
+    The set of linearized operations is stored as the number of the first operation that is not in the set, plus a bit
+    mask for the operations after it. This representation stays small however long the history is.
     """
 
     algorithm = "wing-gong"
@@ -167,7 +168,10 @@ class WingGong(Search):
         yield from self._crashed_choices(rank, calls)
 
     def _crashed_choices(self, rank: int, calls: Collection[int]) -> Iterator[tuple[int, Any]]:
-        """Yield the crashed operations that may take effect next and differ from these calls."""
+        """Yield each crashed operation that may take effect before `rank`, with the state after it.
+
+        Skip those whose function and argument are in `calls`, since an equal completed operation is tried instead.
+        """
         operations, state = self._operations, self._state
         for group in self._crashed:
             if operations[group.positions[0]].invoked > rank:
@@ -186,8 +190,11 @@ class WingGong(Search):
         return after if self._settle is None or after is IMPOSSIBLE else self._settle(after)
 
     def _open(self) -> tuple[list[int], int]:
-        """Return the operations invoked before the first return of one without effect, and the rank of that
-        return. Reads come first, then the operations that return first."""
+        """Return the completed operations that may take effect next, and the rank of the first remaining return.
+
+        These are the operations not yet linearized that were invoked before that return.
+        Reads come first, then the other operations in order of return.
+        """
         entries, following = self._entries, self._next
         entry = following[_HEAD]
         found = []
@@ -231,8 +238,7 @@ class WingGong(Search):
         return self._number[at] if at >= 0 else self._wanted
 
     def _is_new(self) -> bool:
-        """Remember the present configuration. Return False if one was entered before that can do all that
-        this one can."""
+        """Record the current configuration. Return False if an earlier one allows all the same continuations."""
         configuration = self._first(), self._mask, self._state
         entered = self._seen.setdefault(configuration, [])
         if any(used & ~self._used == 0 for used in entered):
@@ -263,8 +269,7 @@ class WingGong(Search):
         return found
 
     def _numbered(self, returned: Sequence[int]) -> list[int]:
-        """Return each operation's number in order of invocation, among those that returned or among those
-        that crashed."""
+        """Number the operations in order of invocation, counting completed and crashed operations separately."""
         numbers = [0] * len(self._operations)
         crashed = [at for at, operation in enumerate(self._operations) if operation.crashed]
         for positions in (returned, crashed):

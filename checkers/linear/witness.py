@@ -38,11 +38,12 @@ _KINDS = {
 
 @dataclass(frozen=True, slots=True)
 class Explained:
-    """Whether the log explains the operations. None: that cannot be told, because an element was appended
-    twice, or one that no read shows reported no log index.
+    """The result of checking append-only lists against the log indices that their operations reported.
 
-    pair: positions of one or two operations that contradict each other, or of those that cannot be told
-    kind: of a no, a short stable name
+    validity: whether the log order explains the operations. None if that cannot be decided, because an element was
+              appended twice, or because an append that no read saw reported no log index
+    pair:     the positions of one or two operations that contradict each other, or that prevent a decision
+    kind:     for NO, a short stable name of the anomaly
     """
 
     validity: Validity | None

@@ -1,4 +1,4 @@
-"""Decides lists whose appends and reads report log indices. `witness.py` says what is decided."""
+"""The kernels that check append-only lists against reported log indices. `witness.py` describes the check."""
 
 from __future__ import annotations
 
@@ -33,11 +33,14 @@ _CRASHED, _UNTOLD = -1, -2
 
 
 class Calls(NamedTuple):
-    """Some operations in order of invocation, an entry each; the first of them has position `begin`.
+    """A batch of operations as arrays, in order of invocation. The first operation has the position `begin`.
 
-    append: whether it is one, else it is a read. element: its number, of an append; the same element of two
-    lists has two numbers. witness: the log index, -1 where it is not known. Ranks as in zones_kernels.Calls.
-    A read's content is contents[first[i] - first[0] : first[i + 1] - first[0]].
+    append:  whether the operation is an append; otherwise it is a read
+    element: for an append, the number of its element. Equal elements in two lists have different numbers
+    witness: the reported log index, or -1 if it is unknown
+    invoked, returned: ranks, as in zones_kernels.Calls
+
+    Read i returned contents[first[i] - first[0] : first[i + 1] - first[0]].
     """
 
     begin: int
@@ -52,11 +55,11 @@ class Calls(NamedTuple):
 
 
 class Appends(NamedTuple):
-    """What every element's append was.
+    """The append operation of each element.
 
-    at: its position, NONE: there is none
-    rows: the list, the log index and the ranks, where there is one
-    of_list: how many each list has
+    at:      for each element, the position of its append, or NONE if it was never appended
+    rows:    for each appended element, its list, its log index, and the ranks of its return and invocation
+    of_list: for each list, the number of appends
     """
 
     at: Any
@@ -65,14 +68,17 @@ class Appends(NamedTuple):
 
 
 class Lists(NamedTuple):
-    """What is known of all lists.
+    """The contents of all lists, as far as reads and log indices reveal them.
 
-    seen: of each element, whether a read shows it
-    base, known, longest: of each list its first slot, how many elements the longest read shows, and that read
-    shown: by slot, one for each append of a list in the only possible order and one more, the element, NONE
-        behind them all
-    slots: a row a slot, as far as reads show any: the greatest log index in front of it and the least from it
-        on; and of the reads that show what is in front of it the first return and the last invocation
+    Each list has one slot for each of its appends, in the only possible order, and one extra slot at the end.
+
+    seen:    for each element, whether any read returned it
+    base:    for each list, the index of its first slot
+    known, longest: for each list, the length and the position of its longest read
+    shown:   for each slot, its element, or NONE after the list's last element
+    slots:   a row for each slot up to the end of the longest read. It has the highest log index before the slot, and
+             the lowest log index from the slot on. It also has the first return and the last invocation among the
+             reads that returned exactly the elements before the slot
     """
 
     seen: Any
@@ -183,8 +189,10 @@ def _show(calls: Calls, reads: Any, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def settle(appends: Appends, lists: Lists, found: Any) -> int:
-    """Give every append a slot: first those that were read, in that order, then the others by their log
-    indices."""
+    """Determine the order of each list's appends, and return a status.
+
+    Appends that a read saw come first, in the order of that read. The others follow in the order of their log indices.
+    """
     status = _settle_shown(appends, lists, found)
     return int(status if status != YES else _settle_others(appends, lists, found))
 
@@ -303,7 +311,7 @@ def _appended_at(appends: Appends, key: Any, index: int) -> int:
 
 @njit(cache=True)
 def in_order(appends: Appends, lists: Lists, found: Any) -> int:
-    """Decide whether no operation returned before one that stands earlier in its list was invoked."""
+    """Check that the order of each list's operations respects real time. Return YES or OUT_OF_ORDER."""
     rows, base, shown, slots = appends.rows, lists.base, lists.shown, lists.slots
     for key in range(base.size - 1):
         latest, end = NONE, base[key] + lists.known[key]
@@ -325,7 +333,7 @@ def in_order(appends: Appends, lists: Lists, found: Any) -> int:
 
 @njit(cache=True)
 def explain(calls: Calls, keys: int, elements: int, found: Any) -> int:
-    """Do all steps at once, for operations that are in one part."""
+    """Run all passes of the check on operations that fit in a single batch, and return a status."""
     positions, reads = _apart(calls)
     appends = no_appends(keys, elements)
     status = _enter(calls, positions, appends, found)

@@ -1,9 +1,9 @@
-"""Registers whose written values are all different, in linear time.
+"""A linearizability check in linear time for registers whose written values are all different.
 
-Gibbons and Korach ("Testing Shared Memories", SIAM J. Computing 26(4), 1997, §4): where every read names its
-write, a value must have lasted from the first return to the last invocation of the operations that had to do
-with it, or else it can have been there for a moment only. Here a compare-and-set joins the value that it
-expected to the one it left, since nothing can come between the two.
+It follows Gibbons and Korach ("Testing Shared Memories", SIAM J. Computing 26(4), 1997, §4). With unique values, each
+read identifies its write. Take all operations that wrote or read one value. If their first return is before their last
+invocation, the register must have held the value between the two. Otherwise it may have held it for an instant only.
+A compare-and-set joins its expected value and its new value into one group, since no write can come between the two.
 """
 
 from __future__ import annotations
@@ -25,8 +25,11 @@ _KINDS = {"read": READ, "get": READ, "write": WRITE, "put": WRITE, "cas": CAS}
 
 
 def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision | None:
-    """Decide about a register. Return None if a value was written twice, if there are operations other
-    than read, write and cas, or if the order found does not explain a cas that failed."""
+    """Decide whether the history of a register with unique values is linearizable.
+
+    Return None if a value was written twice, if there are operations other than read, write and cas, or if a failed
+    cas does not fit into the order that was found.
+    """
     if not {operation.f for operation in operations} <= {*_KINDS, "miss"}:
         return None
     try:
@@ -57,17 +60,18 @@ class Reason(IntEnum):
 
 
 class NoOrder(Exception):
-    """No order was found, because of the chains that these values belong to."""
+    """Raised if no linearization was found. `values` identifies the chains (see Register) that conflict."""
 
     def __init__(self, reason: Reason, *values: Hashable) -> None:
         self.reason, self.values = reason, values
 
 
 class Register:
-    """The positions of the operations that wrote, read and replaced each value. Raises NoOrder.
+    """An index of the operations that wrote, read and replaced each value of a register. Raises NoOrder.
 
-    A chain is a write, its reads, the compare-and-set from it, its reads, and so on. Nothing can come between them.
-    Its root is the value that it begins with.
+    The operations form chains. A chain is a write, the reads of its value, the compare-and-set that replaced that
+    value, the reads of the new value, and so on. No other update can take effect inside a chain.
+    The root of a chain is its first value.
     """
 
     def __init__(self, operations: Sequence[Operation], initial: Hashable) -> None:
@@ -99,7 +103,7 @@ class Register:
             raise NoOrder(Reason.TWO_CAS, self._replaced_twice[-1])
 
     def _enter(self, at: int, operation: Operation) -> None:
-        """Enter a write or a compare-and-set that happened."""
+        """Record a write or a compare-and-set that took effect."""
         value = operation.argument
         if operation.f == "cas":
             expected, value = value
@@ -111,7 +115,7 @@ class Register:
             raise NoOrder(Reason.REPEATED)
 
     def _enter_seen(self, crashed: dict[Hashable, list[int]]) -> None:
-        """Enter the crashed operations that certainly happened, because their value was seen."""
+        """Record the crashed operations that certainly took effect, because another operation saw their value."""
         left = [*reversed(crashed)]
         while left:
             value = left.pop()
@@ -121,7 +125,10 @@ class Register:
                     left.append(_subject(self._operations[at]))
 
     def order(self) -> list[int]:
-        """Return the chains one after the other. Call it once."""
+        """Return a linearization as positions of operations, or raise NoOrder.
+
+        Call this method only once, because it empties the index.
+        """
         members, starts, earliest, latest = self._chains()
         moments = [first if first < last else last for first, last in zip(earliest, latest, strict=True)]
         order = members[: starts[1]]
@@ -140,8 +147,11 @@ class Register:
         return order
 
     def _chains(self) -> tuple[list[int], Sequence[int], list[int], list[int]]:
-        """Return the operations of all chains, and of each chain its start among them, its first return and its last
-        invocation. What is used leaves the dictionaries."""
+        """Build the chains of operations (see Register), and remove their operations from the index.
+
+        Return the operations of all chains as one list. Three more sequences give each chain's offset in that list,
+        its first return and its last invocation.
+        """
         operations, writer, reads, swap = self._operations, self._writer, self._reads, self._swap
         members: list[int] = []
         starts, earliest, latest = array("I", [0]), [], []
@@ -197,7 +207,7 @@ def _unwritten(operations: Sequence[Operation], initial: Hashable) -> int:
 
 
 def _matters(operation: Operation) -> bool:
-    """Return whether an operation can belong to a chain."""
+    """Return False for a failed cas, and for a crashed cas that would not change the value; otherwise True."""
     if operation.f == "cas":
         return not operation.crashed or operation.argument[0] != operation.argument[1]
     return operation.f != "miss"
@@ -211,7 +221,7 @@ def _subject(operation: Operation) -> Any:
 
 
 def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> tuple[int, ...]:
-    """Return the position of every operation in the chains of these values."""
+    """Return the positions of the operations on these values, and on all values linked to them by compare-and-sets."""
     joined: defaultdict[Hashable, list[Hashable]] = defaultdict(list)
     for expected, new in (operation.argument for operation in operations if operation.f == "cas"):
         joined[expected].append(new)
@@ -226,9 +236,11 @@ def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> 
 def _with_misses(
     operations: Sequence[Operation], order: Sequence[int], misses: Sequence[int], initial: Hashable
 ) -> list[int] | None:
-    """Return the order with each failed cas at the first place that real time allows and where the
-    register held another value. None if there is no such place, which proves nothing: another order may
-    have one."""
+    """Insert the failed compare-and-sets into the linearization `order`, and return the result.
+
+    Each goes to the first point that real time allows at which the register did not hold its expected value.
+    Return None if there is no such point. That is no proof of a violation, since another order may have one.
+    """
     latest, states = [-1], [initial]  # before each place: the last invocation, and what the register holds
     for at in order:
         operation = operations[at]

@@ -44,8 +44,12 @@ class Chains(NamedTuple):
 
 
 def decide(calls: Calls, found: Any, certify: bool) -> Any:
-    """Return the result, and the order of key after key if it is YES and `certify` is set. `found` gets the first
-    operation to return and the last to be invoked of each chain of values in a contradiction."""
+    """Check the registers, and return a status (YES or the reason for failure) and an array of positions.
+
+    If the status is YES and `certify` is set, the array has the linearizations of all keys, one after another.
+    After a failure, `found` receives two operations for each conflicting chain (see zones.Register): the first to
+    return and the last to be invoked.
+    """
     of_key: list[list[Operation]] = [[] for _ in range(calls.keys)]
     for at, (kind, a, b, *ranks) in enumerate(zip(*(column.tolist() for column in calls[:5]), strict=True)):
         f = {READ: "read", WRITE: "write", CAS: "cas"}[kind]

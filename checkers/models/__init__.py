@@ -1,4 +1,4 @@
-"""The models of objects: one a file, by the name that the command line uses."""
+"""The sequential models of objects, indexed by their names on the command line. Each kind of object has a file."""
 
 from __future__ import annotations
 

@@ -42,10 +42,12 @@ def there(value: Any) -> Any:
 
 
 def _effects(operations: Sequence[Operation]) -> list[Effect]:
-    """Tell which operations must be removed together: as for a register, if nothing is appended.
-    Otherwise a text that was read consists of a first text and of appended ones. So the read depends on
-    everything that wrote or appended a text contained in it (the empty one included, and so nil). What
-    else was written had been overwritten before."""
+    """Return the dependencies that say which operations must be removed together when a history is shrunk.
+
+    Without appends, they are those of a register. With appends, a string that was read consists of a first string and
+    the appended ones. The read then depends on every operation that wrote or appended one of its substrings, including
+    the empty string and nil. All other writes must have been overwritten before the read.
+    """
     if not any(op.f == "append" for op in operations):
         return sources.effects(operations, _produced, _observed)
     produced = [_produced(op) for op in operations]
@@ -72,8 +74,11 @@ def _settle(operations: Sequence[Operation]) -> Callable[[Any], Any]:
 
 
 def _zones(operations: Sequence[Operation]) -> Decision | None:
-    """Decide as for a register, if nothing is appended. A compare-and-set distinguishes nil from an empty
-    text, so a history with an empty text is left to the search."""
+    """Check a key without appends by the linear-time algorithm for registers; return None if that does not apply.
+
+    A compare-and-set distinguishes nil from the empty string. So a history with an empty string is left to the search,
+    unless it has only gets and puts.
+    """
     if any(operation.argument == "" or operation.result == "" for operation in operations):
         if any(operation.f not in ("get", "put") for operation in operations):
             return None

@@ -61,16 +61,19 @@ def semaphore_step(state: Any, operation: Operation) -> Any:
 
 
 def effects(operations: Sequence[Operation]) -> list[Effect]:
-    """Tell which operations must be removed together: an acquire, the release that follows it in every
-    order, and all that comes between the two.
+    """Return the dependencies that say which lock operations must be removed together when a history is shrunk.
 
-    At some moments the lock is certainly held: one more acquire has returned than releases have started.
-    Exactly these operations have taken effect then, since with one release less or one acquire more they
-    could not take turns. Such moments cut the history into sections that every order keeps apart. Each
-    section has as many releases as acquires, but the first has one acquire more. In a section with one
-    acquire, the acquire comes last and its release, if there is one, first. So between such an acquire
-    and such a release there are only the sections between theirs, and without all of these the rest still
-    takes turns. Everything else stays.
+    An acquire is removed together with the release that follows it in every linearization, and with all operations
+    between the two. All other operations must stay. The rest of this text explains why that is sound.
+
+    The lock is certainly held whenever the completed acquires outnumber the invoked releases by one. At such a moment
+    exactly these operations have taken effect: with one release less or one acquire more, they could not alternate.
+    These moments divide the history into sections, which no linearization can interleave. Each section has as many
+    releases as acquires, except that the first has one more acquire.
+
+    In a section with a single acquire, the release (if any) comes first and the acquire last. So only whole sections
+    lie between the acquire of one such section and the release of the next. If all of these operations are removed,
+    the remaining acquires and releases still alternate.
     """
     effects: list[Effect] = [(None, ())] * len(operations)
     unit: list[int] | None = None
@@ -89,8 +92,10 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
 
 
 def _sections(operations: Sequence[Operation]) -> list[list[int]]:
-    """Return the positions of the operations that took effect from one moment at which the lock is
-    certainly held to the next. Those after the last such moment are left out."""
+    """Split the history at the moments when the lock is certainly held, and return the positions in each section.
+
+    Operations after the last such moment are left out.
+    """
     moments = [
         (op.returned if op.f == "acquire" else op.invoked, at)
         for at, op in enumerate(operations)
@@ -109,10 +114,12 @@ def _sections(operations: Sequence[Operation]) -> list[list[int]]:
 
 
 def needless(operations: Sequence[Operation]) -> Collection[int]:
-    """Return crashed operations that make no difference. Acquires and releases take turns, which limits
-    how many crashed ones can have been of use: a release needs an acquire before it, and a crashed
-    acquire is of use only if a release follows it or an acquire that returned comes later. Of more than
-    that, those invoked first are enough: they can do all that the later ones can."""
+    """Return the positions of the crashed acquires and releases that can be removed without changing the verdict.
+
+    Acquires and releases must alternate, which limits how many crashed ones a linearization can use. A release needs an
+    acquire before it. A crashed acquire is useful only if a release or a completed acquire comes later.
+    If more operations crashed than can be used, the earliest are kept, since they can replace any later ones.
+    """
     returned = Counter(op.f for op in operations if not op.crashed)
     crashed: dict[str, list[int]] = {"acquire": [], "release": []}
     for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
@@ -126,10 +133,12 @@ def needless(operations: Sequence[Operation]) -> Collection[int]:
 
 
 def holder_effects(operations: Sequence[Operation]) -> list[Effect]:
-    """Tell which operations must be removed together, for a lock that its holder releases: an acquire and the
-    release of the same process that undoes it. Other processes acquire the lock only when all acquires have
-    been undone, so the rest stays possible. Operations of one process that overlap stay, since their order is
-    unknown."""
+    """Return which operations must be removed together when shrinking the history of a lock with an owner.
+
+    An acquire is removed together with the matching release of the same process. Other processes get the lock only
+    after all acquires have been released, so the remaining history stays valid. If operations of one process overlap,
+    none of its operations can be removed, since their order is unknown.
+    """
     effects: list[Effect] = [(None, ())] * len(operations)
     by_process: defaultdict[int, list[int]] = defaultdict(list)
     for at in sorted(range(len(operations)), key=lambda at: operations[at].invoked):
@@ -149,7 +158,10 @@ def holder_effects(operations: Sequence[Operation]) -> list[Effect]:
 
 
 def semaphore_effects(operations: Sequence[Operation]) -> list[Effect]:
-    """Tell that any acquire may be removed, since that leaves more permits. Releases stay."""
+    """Return which operations of a semaphore may be removed when a history is shrunk.
+
+    Any acquire may be removed, since that only leaves more permits. Releases must stay.
+    """
     return [((at,), ()) if op.f == "acquire" else (None, ()) for at, op in enumerate(operations)]
 
 

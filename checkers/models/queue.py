@@ -21,10 +21,14 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def effects(operations: Sequence[Operation], brings: str = "enqueue") -> list[Effect]:
-    """Tell which calls must be removed together, for a queue or a stack: all that put in or took out the
-    same element. The elements after it then move up, so what was first (or last) still is, and what was
-    empty still is. An empty answer changed nothing. A crashed take stays, since nothing tells which
-    element it took. An empty answer stays if nil is an element too."""
+    """Return which operations of a queue or stack must be removed together when a history is shrunk.
+
+    All operations that inserted or removed the same element are removed together. The other elements keep their order,
+    so the remaining dequeues and pops still return the same results.
+
+    A dequeue or pop that returned empty changed nothing, so it may be removed, unless nil is also an element.
+    A crashed dequeue or pop must stay, since it is unknown which element it removed.
+    """
     has_nil = any(op.f == brings and op.argument is None for op in operations)
     return [_effect(op, brings, has_nil) for op in operations]
 
@@ -40,9 +44,11 @@ def _effect(operation: Operation, brings: str, has_nil: bool) -> Effect:
 
 
 def needless(operations: Sequence[Operation], brings: str = "enqueue") -> Collection[int]:
-    """Return crashed takes that make no difference. A crashed take removed, if anything, an element that
-    no other call took. If there are more crashed takes than such elements, those invoked first are
-    enough: they can do all that the later ones can."""
+    """Return the positions of the crashed dequeues or pops that can be dropped without changing the verdict.
+
+    A crashed dequeue or pop can only have removed an element that no completed one returned. So no more of them are
+    needed than there are such elements. The earliest are kept, since they can replace any later ones.
+    """
     brought = Counter(op.argument for op in operations if op.f == brings)
     if None in brought:
         return ()

@@ -46,7 +46,10 @@ class Unwritten:
 
 
 def step_from_unknown(state: Any, operation: Operation) -> Any:
-    """Step as a register does. The first operation that sees the unknown initial value determines it."""
+    """Apply an operation to a register whose initial value is unknown.
+
+    The first operation that observes the initial value determines it.
+    """
     if not isinstance(state, Unwritten) or operation.f == "write":
         return step(state, operation)
     if operation.f == "read" and (operation.crashed or operation.result is ANYTHING):

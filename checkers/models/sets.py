@@ -30,9 +30,12 @@ def _observes(operation: Operation) -> Any:
 
 
 def _effects(operations: Sequence[Operation]) -> list[Effect]:
-    """Tell which operations must be removed together: all that added or removed an element, and all that
-    saw it. An operation that did not see the element sees the same without it. A removal alone must stay:
-    a read that lacks the element depends on it."""
+    """Return which operations of a set must be removed together when a history is shrunk.
+
+    The adds and removes of an element are dropped together with all operations that saw the element. Other operations
+    return the same results without them. A remove cannot be dropped alone, because a read that lacks the element
+    depends on it.
+    """
     return [
         ((op.argument,), (op.argument,)) if op.f in ("add", "remove") else ((), _observes(op))
         for op in operations

@@ -17,19 +17,19 @@ _CRASHED = "crashed"
 def effects(
     operations: Sequence[Operation], produces: Produces, observes: Observes, initial: Hashable = None
 ) -> list[Effect]:
-    """Tell which operations must be removed together: a write, or cas, and every operation that can have
-    seen it.
+    """Return which operations of a register must be removed together when a history is shrunk.
 
-    In any order, an operation sees what the last write before it left: its source. If the source stays
-    and other writes are removed, it is still the last one, so the operation sees the same. The source
-    depends on the order. But a write is never the source if it returned before another write started that
-    returned before the operation started. A failed cas saw any value but one, so any write may be its
-    source. Crashed writes never return, so each may be the source of everything later; those of one value
-    are removed together.
+    A write or cas is removed together with every operation that may have seen its value.
 
-    An operation without a possible source contradicts the writes. Then the last write that was early
-    enough stays with it, or else the first one that came too late, so that the result is not mistaken for
-    a value that was never written.
+    In a linearization, an operation sees the value of the last write before it, which is called its source. If the
+    source stays and other writes are removed, the operation still sees the same value. Which write is the source
+    depends on the linearization. But a write cannot be the source if another write ran entirely between it and the
+    operation. A failed cas saw any value but one, so a write of any value may be its source. A crashed write never
+    returns, so it may be the source of any later operation. Crashed writes of one value are removed together.
+
+    An operation without a possible source is a violation. It is kept together with the last write of its value that was
+    invoked early enough, or else with the first such write. Otherwise the shrunk history would wrongly suggest that the
+    value was never written.
     """
     made = [produces(op) for op in operations]
     writes = _Writes(operations, made)
@@ -89,7 +89,7 @@ class _InOrder:
         self._returned = list(accumulate((operations[at].returned for at in self._positions), max))
 
     def between(self, overwritten: int, until: int) -> list[int]:
-        """Return those that returned after `overwritten` and were invoked before `until`."""
+        """Return the positions of the writes that returned after rank `overwritten` and were invoked before `until`."""
         found = []
         index = bisect_left(self._invoked, until) - 1
         while index >= 0 and self._returned[index] > overwritten:
@@ -100,14 +100,16 @@ class _InOrder:
         return found
 
     def nearest(self, until: int) -> int:
-        """Return the last one that was invoked before the rank, or else the first one."""
+        """Return the position of the last write invoked before rank `until`, or of the first write if there is none."""
         return self._positions[max(bisect_left(self._invoked, until) - 1, 0)]
 
 
 def needless(operations: Sequence[Operation], produces: Produces, observes: Observes) -> Collection[int]:
-    """Return crashed writes that make no difference: a crashed write that is the source of no operation
-    need not have happened. So of equal ones there need be no more than operations that saw the value, or
-    may have. Those invoked first are enough: they can do all that the later ones can."""
+    """Return the positions of the crashed writes that can be removed without changing the verdict.
+
+    A crashed write is needed only if some operation saw its value. So among equal crashed writes, no more are needed
+    than there are operations that may have seen the value. The earliest are kept, since they can replace later ones.
+    """
     seen: Counter[Hashable] = Counter()
     misses = 0
     for names in map(observes, operations):

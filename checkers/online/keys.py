@@ -1,10 +1,11 @@
-"""Linearizability of a stream of calls on registers and lists, key by key.
+"""Checks the linearizability of a stream of calls on registers and lists, one key at a time.
 
-A key that has been idle for a while is judged and retired: only the end state of its verified order and the indices
-of its calls are kept, on disk. A later read of that state extends the order. After any other call, such as a read
-that shows a timed-out write at last, the key's calls are read again and judged whole.
+A key that has been idle for a while is checked and then retired, which means that it is dropped from memory. Only the
+final state of its linearization and the indices of its calls are kept, on disk. A later read of that state simply
+extends the linearization. After any other call, such as a read that finally shows a timed-out write, all calls of the
+key are loaded and checked again.
 
-Keys without a verified order stay in memory. In the end the ordinary checker judges and explains them.
+Keys without a verified linearization stay in memory. At the end, the ordinary checker judges and explains them.
 """
 
 from __future__ import annotations
@@ -41,11 +42,11 @@ _BUDGET_S, _MEMORY_BYTES = 1.0, 100_000_000
 
 
 class _Proof(NamedTuple):
-    """The remains of a key's verified order.
+    """A summary of a key's verified linearization, which is kept when the key's calls are dropped from memory.
 
     pairs:   the indices of each call's invocation and completion
     last_ns: when the last of the calls was invoked
-    shape:   whether it is a list, whether an operation was answered, and whether one could have shown a violation
+    shape:   whether the key is a list, whether any operation completed, and whether any could have shown a violation
     """
 
     pairs: list[tuple[int, int]]
@@ -59,10 +60,10 @@ class _Proof(NamedTuple):
 
 @dataclass(slots=True)
 class _Key:
-    """A key that is kept in memory.
+    """A key whose calls are kept in memory.
 
-    calls:  its calls since it was last retired
-    result: the result of judging it; None if calls have come since
+    calls:  the calls that are not yet covered by a stored _Proof
+    result: the result of checking the key; None if calls have been added since
     """
 
     calls: list[Call] = field(default_factory=list)
@@ -71,7 +72,7 @@ class _Key:
 
 
 class Keys:
-    """The keys of one history.
+    """An incremental linearizability checker for all keys of one history.
 
     read: a function that returns earlier calls, given the indices of their invocations and completions
     """
@@ -92,7 +93,10 @@ class Keys:
         weakref.finalize(self, self._retired.close)
 
     def add(self, calls: Sequence[Call], in_flight: Iterable[Op]) -> None:
-        """Take calls that have ended, and retire the idle keys. in_flight: the invocations that are still open"""
+        """Add calls that have ended, then check the idle keys and drop them from memory.
+
+        in_flight: the invocations that have not completed yet
+        """
         live = self._live
         self._calls += len(calls)
         for call in calls:
@@ -109,7 +113,7 @@ class Keys:
                 self._retire(name)
 
     def is_violated(self, in_flight: Iterable[Op]) -> bool:
-        """Return whether some key has no order, even if any of the open operations have taken effect."""
+        """Return whether some key is not linearizable, whatever the outcome of the operations still in flight."""
         open_: dict[Hashable, list[Call]] = {}
         for op in in_flight:
             if op.f in FUNCTIONS:
@@ -147,7 +151,7 @@ class Keys:
         return self._with_retired(verdict), suspects
 
     def _with_retired(self, verdict: Verdict) -> Verdict:
-        """Add the figures of the retired keys to the verdict on the others."""
+        """Return the verdict with its statistics extended by the keys that were checked earlier and moved to disk."""
         evidence = verdict.evidence
         parts = [evidence["lists"], evidence["registers"]] if "lists" in evidence else [evidence]
         algorithms = sum((Counter(part.get("algorithms")) for part in parts), self._algorithms)
@@ -207,7 +211,7 @@ class Keys:
         return calls if before is None else self._read(before.pairs) + calls
 
     def _judge(self, before: _Proof | None, calls: list[Call]) -> _Proof | Validity:
-        """Judge a key, given its proof when it was retired and its calls since."""
+        """Check a key, given the summary `before` of its earlier linearization (or None) and its calls since then."""
         try:
             return (before and _extended(before, calls)) or _proven(self._all(before, calls))
         except (
@@ -238,7 +242,10 @@ def _pairs(calls: Iterable[Call]) -> list[tuple[int, int]]:
 
 
 def _extended(proof: _Proof, calls: Sequence[Call]) -> _Proof | None:
-    """Return the proof with these calls at the end of its order; None unless all are reads that fit there."""
+    """Return the proof with `calls` appended to its linearization.
+
+    Return None unless all of the calls are reads that are valid at the end of that linearization.
+    """
     if proof.algorithm is None or any(
         call.invoke.f != "read" or call.invoke.value[1:] != [None] for call in calls
     ):
@@ -257,7 +264,7 @@ def _extended(proof: _Proof, calls: Sequence[Call]) -> _Proof | None:
 
 
 def _proven(calls: Sequence[Call]) -> _Proof | Validity:
-    """Judge all calls of one key. Return the proof of a yes, and else NO or UNKNOWN."""
+    """Check all calls of one key. Return a _Proof if they are linearizable, and otherwise NO or UNKNOWN."""
     calls = sorted(calls, key=attrgetter("invoke.time_ns", "invoke.index"))
     model = APPEND if any(map(_is_on_list, calls)) else CAS_REGISTER
     operations = next(iter(objects(model, calls, keyed=True).values()), [])

@@ -8,6 +8,8 @@ _REDIRECTED = re.compile(r"\bnot (the )?leader\b", re.IGNORECASE)
 
 @lru_cache(maxsize=1024)
 def outcome_of(type: str, error: str | None) -> str:
-    """Return the outcome of a completion of this type. A client that asks a follower is redirected to the
-    leader: that is healthy, so it does not count as a failure."""
+    """Return the outcome of a completion: its type, or "redirected" for a failure with a "not leader" error.
+
+    It is normal for a follower to redirect a client to the leader, so that does not count as a failure.
+    """
     return "redirected" if type == "fail" and _REDIRECTED.search(error or "") else type

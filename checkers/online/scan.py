@@ -23,14 +23,14 @@ BLOCK_BYTES = 1 << 18
 
 
 class IrregularError(HistoryError):
-    """A history that the recorder cannot have written. Only reading it whole tells what it means."""
+    """Raised for a history file that our recorder cannot have written, and that must therefore be loaded whole."""
 
 
 class Scan:
-    """Writes the digest of a file into a folder.
+    """Reads a history file incrementally, and writes its summary (a Digest) and index files into a folder.
 
-    keyed:   whether values are [key, …] of registers and lists, whose linearizability is judged on the way
-    columns: also gets every operation
+    keyed:   whether values are [key, …] of registers and lists. If so, linearizability is checked during the scan
+    columns: an optional writer that also receives every operation
     """
 
     def __init__(self, file: Path, folder: Path, *, keyed: bool, columns: ColumnWriter | None = None) -> None:
@@ -47,7 +47,7 @@ class Scan:
 
     @collector_paused()
     def advance(self) -> bool:
-        """Take the next block of whole lines; return False if there is none. Raises HistoryError, OSError."""
+        """Process the next block of complete lines; return False if there is none. Raises HistoryError, OSError."""
         with self._file.open("rb") as file:
             file.seek(self.bytes)
             block = file.read(BLOCK_BYTES) + file.readline()
@@ -74,7 +74,7 @@ class Scan:
         return self._keys is not None and self._keys.is_violated(self._open.values())
 
     def finish(self) -> Digest:
-        """Take the remaining lines and write the digest. Open operations may or may not have happened."""
+        """Process the remaining lines, then write and return the Digest. Operations in flight count as crashed."""
         stamp = stamp_of(self._file)
         while self.bytes < stamp[0] and self.advance():
             pass

@@ -1,4 +1,4 @@
-"""A history that stays in its file, and the digest that tells what is in it."""
+"""Access to a history that is left in its file, through a summary (Digest) and an index of its lines."""
 
 from __future__ import annotations
 
@@ -109,7 +109,10 @@ class StoredOps(Sequence[Op]):
 
 
 def streamed(history: History) -> Iterator[Op]:
-    """Yield the operations without loading all. Those of one process are in order, the others roughly so."""
+    """Yield the history's operations without loading all of them into memory.
+
+    The operations of each process are in order. Across processes, the order is only approximate.
+    """
     return history.ops.in_file() if isinstance(history.ops, StoredOps) else iter(history.ops)
 
 

@@ -31,7 +31,7 @@ Kind = tuple[str, str, str | None]
 
 
 def rows_of(calls: Sequence[Call], kinds: dict[Kind, int]) -> Rows:
-    """Return a row for each call, and add new kinds to `kinds`."""
+    """Return a table row for each call, and add each new combination of function, outcome and node to `kinds`."""
     rows = []
     for call in calls:
         op, done = call.invoke, call.completion
@@ -46,7 +46,10 @@ def rows_of(calls: Sequence[Call], kinds: dict[Kind, int]) -> Rows:
 
 
 class CallTable:
-    """A row for each call, roughly in order of time. rows: an array, or the file that holds it"""
+    """A table with the times and the outcome of each call, roughly in order of time.
+
+    rows: an array of rows, or the path of the file that holds them
+    """
 
     def __init__(self, rows: Rows | Path, kinds: Sequence[Kind]) -> None:
         self._rows, self.kinds = rows, kinds
@@ -90,7 +93,7 @@ class CallTable:
         return found
 
     def in_flight(self, since_ns: int, until_ns: float) -> bool:
-        """Return whether a client was waiting for a call at some time in a span. After an info it no longer waits."""
+        """Return whether any call was in flight between the two times. A call that ends with an info ends there."""
         return any(
             np.any((rows["start_ns"] <= until_ns) & (rows["end_ns"] >= since_ns))
             for rows in self._near(since_ns, until_ns)
@@ -104,9 +107,10 @@ class CallTable:
         )
 
     def kinds_within(self, spans: Iterable[tuple[int, int]], skip: float = 0.0) -> Counter[Kind]:
-        """Count by kind the calls that began and ended within one of these spans.
+        """Count the calls that began and ended within one of the time spans, by function, outcome and node.
 
-        skip: leave out the calls that ended within this share of a span, at its beginning"""
+        skip: the fraction at the start of each span to ignore. Calls that ended in that part are not counted
+        """
         counts = np.zeros(len(self.kinds), np.int64)
         for since_ns, until_ns in spans:
             for rows in self._near(since_ns, until_ns):
@@ -130,9 +134,13 @@ class CallTable:
         nodes: Collection[str] | None,
         without: str | Collection[str] | None = None,
     ) -> tuple[int, int, str | None]:
-        """Count the calls that began and succeeded strictly within a span, at these nodes or else at any.
+        """Count the calls that began and succeeded strictly between the two times.
 
-        Returns their number, and the index and the node of the first. without: functions to leave out"""
+        Return the count, and the index and the node of the first such call.
+
+        nodes:   count only calls at these nodes; None: at any node
+        without: the functions to leave out
+        """
         without = [without] if isinstance(without, str) else without or ()
         fits = np.array(
             [

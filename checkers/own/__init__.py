@@ -1,1 +1,1 @@
-"""Users' own checks: the history as they see it, and verdicts from their asserts."""
+"""Support for user-defined checks: their view of the history, and the conversion of their asserts into verdicts."""

@@ -28,7 +28,10 @@ MOST_CHARACTERS = 1000
 
 
 def own_verdicts(name: str, check: Callable[[Operations], Any], history: History) -> list[Verdict]:
-    """Return the verdict of a check, and those of the models that it applies. All are marked as "own"."""
+    """Run a user-defined check, and return its verdict and the verdicts of the models that it applied.
+
+    Each verdict has evidence["own"] set to True.
+    """
     operations = Operations(history)
     anomalies, unknown = (
         [],
@@ -76,7 +79,10 @@ def _called(check: Callable[[Operations], Any], operations: Operations) -> Any:
 
 
 def _anomaly(error: BaseException, operations: Operations, history: History) -> Anomaly:
-    """Name the operations that the assert mentions: as objects, by number, or by their argument."""
+    """Convert a failed assert to an Anomaly that lists the operations involved.
+
+    An operation is involved if the assert mentions the Operation itself, its number, or its argument.
+    """
     source, variables = _failed_statement(error)
     message = str(error).strip().split("\nassert ")[0]  # pytest appends its own account
     if not message or message.startswith("assert "):
@@ -120,7 +126,10 @@ def _failed_statement(error: BaseException) -> tuple[str, dict[str, Any]]:
 
 
 def _items(value: Any) -> Iterator[Any]:
-    """Yield a value, or the items of a short collection. A long one says nothing about any of its items."""
+    """Yield the value itself, or its items if it is a short collection.
+
+    A long collection yields nothing, because mentioning it does not point to any particular item.
+    """
     if not isinstance(value, (Mapping, list, tuple, set, frozenset)):
         yield value
     elif len(value) <= MOST_OPS:

@@ -16,12 +16,12 @@ from crosswind.checkers.words import NS_PER_S
 
 
 def completion_value(value: Value, result: Value) -> Value:
-    """Return how an own workload's history records an operation that succeeded."""
+    """Return the value to record in the completion of a successful operation of a user-defined workload."""
     return result if value is None else value if result is None else [value, result]
 
 
 def result_of(value: Value, completion: Value) -> Value:
-    """Return what the method returned, from an own workload's argument and its completion's value."""
+    """Recover a client method's result from the argument and the completion's value, undoing `completion_value`."""
     return completion if value is None else None if completion == value else completion[1]
 
 
@@ -97,7 +97,7 @@ class Operations:
         return [op for op in self.all(*names) if op.type == "info"]
 
     def final(self, *names: str) -> list[Operation]:
-        """Return the final reads that were answered. Each is made at every node that serves."""
+        """Return the final reads that succeeded. Each final read is made at every node that serves clients."""
         facts = self._history.facts
         marked = facts.get("final_reads", {}).get("ops")
         if marked is None:
@@ -113,10 +113,10 @@ class Operations:
         return list(self._history.faults())
 
     def expect(self, model: str | Model, **names: Any) -> None:
-        """Judge the operations by one of our models, such as expect("set-full", add="pay", read="charges").
+        """Judge the operations by a built-in model, such as expect("set-full", add="pay", read="charges").
 
-        names: {the model's operation: the client's method}, and options of the model. Without the former, all
-               operations count under their own names
+        names: keyword arguments that map the model's operations to the client's methods, and options of the model.
+               If no methods are mapped, all operations are judged under their own names
         """
         options = {name: names.pop(name) for name in (*OPTIONS, "delivery") if name in names}
         renamed = {method: f for f, method in names.items()}

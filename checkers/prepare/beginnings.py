@@ -1,4 +1,4 @@
-"""Custom initial states: adds them to a history as its first operations, or guesses them from its answers."""
+"""Custom initial states: adds one to a history as its first operations, or guesses one from the history's results."""
 
 from __future__ import annotations
 
@@ -33,8 +33,11 @@ _REGISTERS = ("register", "cas-register")
 
 
 def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History:
-    """Put acknowledged calls before all others, which bring each object to its initial state. They have
-    indices and processes below 0. Raises HistoryError for an initial state that the model cannot have."""
+    """Return the history preceded by successful calls that bring each object to the state `initial`.
+
+    The added calls have negative indices and process numbers.
+    Raises HistoryError for an initial state that the model cannot have.
+    """
     f, kind, expected = BEGINNINGS[model]
 
     def arguments(state: Any) -> list[Any]:
@@ -84,8 +87,12 @@ def _calls(f: str, values: list[Any], start_ns: int) -> Iterator[Op]:
 
 
 def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
-    """Return whether an initial state is suggested for the key of these invocations, which contradict each other.
-    If not, the other keys need not be looked at."""
+    """Return whether an initial state can be guessed for the key that the operations in `wrong` belong to.
+
+    wrong: the indices of the invocations in a violation
+
+    If no state can be guessed for that key, the caller need not guess states for the other keys.
+    """
     calls = Calls.of(history.paired)
     call = next(iter(calls.named({*wrong}).values()), None)
     if call is None:
@@ -116,7 +123,7 @@ def suggested(model: str, history: History, *, keyed: bool) -> Any:
 
 
 def _first_read(history: History) -> Any:
-    """Return what the first read of a register saw, if no write explains it."""
+    """Return the result of a register's first read as a guess of its initial value; None if a write explains it."""
     first = next(_answers((call for call in history.calls() if call.type == "ok"), "read"), None)
     if first is None or (done := first[0].completion) is None:
         return None
@@ -146,7 +153,7 @@ def _first_seen(calls: Sequence[Call]) -> Any:
 
 
 def _may_explain(write: Call, looked: Call, seen: Any) -> bool:
-    """Return whether a write, or cas, may have brought what a read saw."""
+    """Return whether a write or cas may have written the value `seen` that the read `looked` returned."""
     value = write.invoke.value
     new = value[-1] if write.invoke.f == "cas" and isinstance(value, list) else value
     assert looked.completion is not None  # it saw something
@@ -154,7 +161,7 @@ def _may_explain(write: Call, looked: Call, seen: Any) -> bool:
 
 
 def _elements(calls: Sequence[Call]) -> Iterator[Any]:
-    """Yield the elements of the first read, or all that were taken."""
+    """Yield the elements that dequeues, pops and drains returned, up to and including those of the first read."""
     for call, seen in _answers(calls, "read", "dequeue", "pop", "drain"):
         yield from seen if isinstance(seen, list) else [seen]
         if call.invoke.f == "read":

@@ -49,7 +49,7 @@ def lookalikes(history: History) -> Iterator[str]:
 
 
 def _only_whole_numbers(level: list[Any]) -> bool:
-    """Return whether nested lists hold nothing but whole numbers and nil. No two of those look alike."""
+    """Return whether nested lists hold only integers and nil, which cannot be mistaken for each other."""
     while (others := {*map(type, level)} - {int, type(None)}) == {list}:
         level = [*chain.from_iterable([value for value in level if type(value) is list])]
     return not others

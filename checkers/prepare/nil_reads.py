@@ -1,7 +1,7 @@
-"""Reads of nil. Clients of Jepsen may record nil because they left the value out, or because nothing was there.
+"""Handles reads of nil. In Jepsen, nil may mean that the client did not record the value, or that the key was absent.
 
-Files do not tell which, so such a read is taken to say nothing (formats/jepsen.py). That can hide a lost write.
-So can an operation that failed because its key did not exist, since failed operations are left out.
+A file does not say which, so such reads are ignored (formats/jepsen.py). That can hide a lost write. An operation that
+failed because its key did not exist can hide a lost write too, since failed operations are also ignored.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _ABSENT = re.compile(
 
 
 def with_nil_recorded(history: History) -> History:
-    """Return the history with nil as an ordinary answer if keys are deleted in it."""
+    """Return the history, changed to treat nil as a real result of reads if any operation deletes a key."""
     if (
         history.facts.get("nil_reads") != "unrecorded"
         or DELETE not in history.distinct("f")
@@ -46,8 +46,10 @@ def has_absences(history: History) -> bool:
 
 
 def with_absences_read(history: History, *, keyed: bool) -> History | None:
-    """Return a history of registers in which each read or cas that failed for want of its key is a read of nil.
-    None if there is no such operation."""
+    """Return a register history in which each read or cas that failed with "key not found" is a read of nil.
+
+    Return None if there is no such operation.
+    """
     changed: dict[int, Op] = {}
     unrecorded: set[int] = set()
     for call in history.calls():
@@ -67,7 +69,10 @@ def with_absences_read(history: History, *, keyed: bool) -> History | None:
 
 
 def is_recorded(history: History, read: Any) -> bool:
-    """Return whether a history tells what a read returned: neither nil nor [key, nil]."""
+    """Return whether a read's value is a real result.
+
+    It is not if it is nil or [key, nil], and the history's format may use nil for a value that was not recorded.
+    """
     return history.facts.get("nil_reads") != "unrecorded" or not is_nil(read)
 
 
@@ -100,7 +105,7 @@ def after_writes(history: History) -> list[str]:
 
 
 def _first_writes(calls: Calls, keyed: bool) -> dict[Hashable, Op | None]:
-    """Return the completion of the first write to each key; None where something may have been removed."""
+    """Return a dict from each key to the completion of its first write, or to None if data may have been removed."""
     first: dict[Hashable, Op | None] = {}
     times, fs, values = calls.table.columns("time_ns", "f", "value")
     for row in calls.rows:

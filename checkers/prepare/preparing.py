@@ -1,6 +1,6 @@
-"""Prepares a history to be judged: takes arguments from completions, values without versions, and one object at a time.
+"""Prepares a history for judging: fills in missing arguments, strips versions from values, and splits it by key.
 
-Each function returns the history that it was given where there is nothing to do.
+A function that has nothing to change returns the history that it was given.
 """
 
 from __future__ import annotations
@@ -29,13 +29,16 @@ def expect_known(history: History, known: Collection[str], model: str) -> None:
 
 
 def with_arguments(history: History, commands: Collection[str]) -> tuple[History, list[Call]]:
-    """Give each invocation the argument that only its completion has, as Knossos allows: invoke add nil, ok
-    add 5. commands: the operations that have an argument.
+    """Fill in the arguments that only completions have, as Knossos allows: "invoke add nil", then "ok add 5".
 
-    A call that crashed without an argument may have done anything, unless nil is an argument in this history: an
-    acknowledged call of the same name has no other. Such calls are left out of the history and returned beside it: a
-    history that is valid without them is valid with them, as they may never have happened, but one that is invalid
-    without them may be valid with them.
+    commands: the operations that have an argument
+
+    Return the new history, and the calls whose argument is still unknown. Such calls may have done anything, so they
+    are removed from the history. If the history is valid without crashed calls, it is valid with them, since they may
+    never have happened. But a history that is invalid without them may be valid with them.
+
+    The exception is an operation for which an acknowledged call has nil, and no completion supplies another argument.
+    For that operation, nil is taken to be the real argument.
     """
     nils = (history.ops[row] for row in nil_rows(history, "invoke", commands))
     if all(op.process == NEMESIS for op in nils):
@@ -58,7 +61,7 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
 
 
 def nil_rows(history: History, wanted: str, functions: Collection[str]) -> list[int]:
-    """Return the positions of the operations of one type and of these names whose values are nil, or [key, nil]."""
+    """Return the positions of the operations of type `wanted` in `functions` whose value is nil or [key, nil]."""
     rows = zip(count(), *map(history.column, ("type", "f", "value")))
     return [
         row
@@ -90,8 +93,10 @@ def _argument(call: Call) -> Any:
 
 
 def without_versions(history: History) -> History:
-    """Take the versions out of the values [version, value] of Jepsen's etcd tests, or [key, [version, value]]. The
-    invocations of such a history know no version yet."""
+    """Strip the versions from values of the form [version, value] or [key, [version, value]].
+
+    Jepsen's etcd tests record such values. They are recognized by the version being nil in every invocation.
+    """
 
     def invoked() -> Iterator[Op]:
         return (op for op in history.ops if op.type == "invoke" and op.process != NEMESIS)
@@ -106,8 +111,10 @@ def without_versions(history: History) -> History:
 
 
 def without_reentry(history: History) -> History:
-    """Leave out the acquires of a lock by the process that holds it, which return the same fencing token again, and
-    as many of its releases."""
+    """Remove the reentrant acquires of a lock from the history, and the same number of releases.
+
+    An acquire is reentrant if its process already holds the lock and gets the same fencing token again.
+    """
     # Of each process and lock, the token and how many such acquires have no release yet.
     held: dict[Hashable, tuple[Any, int]] = {}
     gone: set[int] = set()
@@ -139,7 +146,7 @@ def _with_values(history: History, changed: Callable[[Any], Any]) -> History:
 
 
 def _lacks_version(f: str, value: Any) -> bool:
-    """Return whether a value is [nil, value]; of a compare-and-set [nil, [old, new]], not [nil, new]."""
+    """Return whether a value is [version, value] with a nil version. For a cas it must be [nil, [old, new]]."""
     return is_pair(value) and value[0] is None and (f != "cas" or is_pair(value[1]))
 
 
@@ -153,15 +160,20 @@ def is_pair(value: Any) -> bool:
 
 
 def looks_keyed(history: History) -> bool:
-    """Return whether every invocation's value is a pair. Reads count too: only keyed histories invoke [key, nil]."""
+    """Return whether the value of every invocation is a pair, which suggests [key, value].
+
+    Reads are included, because a read is invoked with a pair ([key, nil]) only in a history with keys.
+    """
     rows = zip(*map(history.column, ("type", "process", "value")), strict=True)
     invoked = [value for kind, process, value in rows if kind == "invoke" and process != NEMESIS]
     return bool(invoked) and all(map(is_pair, invoked))
 
 
 def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
-    """Return each key and the history of its object, whose values are without the key. Raises HistoryError
-    for a value that is no pair."""
+    """Split a history with values [key, value] into one history per key, with the key removed from the values.
+
+    Return {the key's identity: (key, history)}. Raises HistoryError for a value that is not a pair.
+    """
     objects: dict[Hashable, tuple[Any, list[Op]]] = {}
     for call in history.calls():
         value = call.invoke.value

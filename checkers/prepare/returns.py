@@ -1,7 +1,6 @@
-"""The meanings of a client method's return value to a model.
+"""Functions that convert a client method's argument and result into the values that a model expects in a history.
 
-Each model names one of these functions for every operation that carries an answer. The function takes the method's
-argument and its result, and returns the operation as the model's histories hold it.
+Each model names one of these functions for every operation that has a result.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ Returns = Callable[[Value, Value], Recorded]
 
 
 def nothing(argument: Value, _result: Value) -> Recorded:
-    """Record a command, such as a write. Its result says only that it happened."""
+    """Record an operation such as a write, whose result is ignored. The completion repeats the argument."""
     return Recorded(argument, argument)
 
 
@@ -45,7 +44,10 @@ def answer(argument: Value, result: Value) -> Recorded:
 
 
 def argument_and_answer(argument: Value, result: Value) -> Recorded:
-    """Record an operation such as fetch-add. The method may return its answer alone, or after its arguments."""
+    """Record an operation such as fetch-add, whose completion is [argument, result].
+
+    The client's method may return the result alone, or as the last item of a pair.
+    """
     if argument is None:
         return Recorded(None, result)
     while _is_pair(result):
@@ -54,7 +56,7 @@ def argument_and_answer(argument: Value, result: Value) -> Recorded:
 
 
 def swapped(argument: Value, result: Value) -> Recorded:
-    """Record a compare-and-set. False means that it saw another value."""
+    """Record a compare-and-set. A result of False is recorded as a failure because the register held another value."""
     if is_list(argument) and len(argument) == 3:
         argument = [argument[0], argument[1:]]
     return Recorded(argument, argument, "fail", "mismatch") if result is False else nothing(argument, result)
@@ -71,7 +73,10 @@ def unless_false(returns: Returns) -> Returns:
 
 
 def micro_operations(asked: Value, result: Value) -> Recorded:
-    """Record a transaction. It returns its micro-operations with their answers; if it only writes, it need not."""
+    """Record a transaction, whose method returns its micro-operations with the results filled in.
+
+    A transaction that only writes need not return them.
+    """
     writes = is_list(asked) and all(is_list(micro) and micro[:1] in (["w"], ["append"]) for micro in asked)
     return Recorded(asked, asked if writes and not is_list(result) else result)
 

@@ -13,7 +13,7 @@ _MICRO_OPERATIONS = ("r", "w", "append", "send", "poll")
 
 
 def has_values(history: History) -> bool:
-    """Return whether some operation of a client has an argument or a result. A key is neither."""
+    """Return whether any client operation has an argument or a result. A key alone does not count."""
     keyed: bool | None = None
     for process, kind, value in zip(*map(history.column, ("process", "type", "value")), strict=True):
         if process == NEMESIS or kind not in ("invoke", "ok") or _is_blank(value):
@@ -27,7 +27,7 @@ def has_values(history: History) -> bool:
 
 
 def _is_blank(value: Any) -> bool:
-    """Return whether a value is nil, an empty text, a pair of such, or micro-operations with such values."""
+    """Return whether a value carries no data: nil, "", a pair of these, or micro-operations with only such values."""
     if not isinstance(value, list) or not value:
         return value is None or value == ""
     if is_pair(value) and all(part in (None, "") for part in value):
@@ -42,7 +42,7 @@ def _is_blank(value: Any) -> bool:
 
 
 def unused_fields(history: History) -> str:
-    """Name the unknown fields of operations without a value, and the remedy; "" if there are none."""
+    """Return a hint that names the file's unknown fields, which may hold the missing values; "" if there are none."""
     fields = [f"`{field:.40}`" for field in history.facts.get("unused_fields", ())[:_FIELDS_NAMED]]
     if len(fields) > 1:
         return f"the fields {listed(fields)} are not used: if one holds the values, rename it to `value`"

@@ -95,11 +95,11 @@ class Command:
 
 
 class Replay:
-    """The log from index 1 to its end, applied to an empty state machine.
+    """The result of applying the whole log, from index 1, to an empty state machine.
 
-    commands: index -> Command, for every entry that is a list's or a register's command
-    effects:  want -> the indices at which it took effect; more than one only where a session failed
-    copies:   (client, seq) -> the indices of all its commands in the log
+    commands: index -> Command, for every entry that is a command on a list or a register
+    effects:  (op, key, value) -> the indices at which it took effect; several only if a session failed to deduplicate
+    copies:   (client, seq) -> the indices of all copies of that command in the log
     """
 
     def __init__(self, log: AgreedLog) -> None:
@@ -116,12 +116,12 @@ class Replay:
             self._apply(index, log.entries[index])
 
     def items(self, key: Any, index: int) -> list[Any]:
-        """Return the key's list in the state after index."""
+        """Return the list stored under `key` after the log entry at `index` was applied."""
         indices, items = self._lists.get(str(key), ([], []))
         return items[: bisect_right(indices, index)]
 
     def register(self, key: Any, index: int) -> str | None:
-        """Return the key's register, as a text, in the state after index."""
+        """Return the value of the register `key`, as a string, after the log entry at `index` was applied."""
         indices, values = self._registers.get(str(key), ([], []))
         position = bisect_right(indices, index)
         return values[position - 1] if position else None

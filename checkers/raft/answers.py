@@ -1,4 +1,4 @@
-"""The answers recorded during a run: every node's to Status, and the leader's about its workers."""
+"""Validates the responses recorded during a run: each node's Status, and the leader's view of its workers."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def worker_states(history: History) -> Sequence[Answer]:
 
 
 def _checked(file: str, given: Sequence[Any], fields: dict[str, type]) -> Sequence[Answer]:
-    """Check every answer's fields. An answer's number is its line in `file`."""
+    """Return the records after checking their fields. Raises HistoryError with the record's line number in `file`."""
     for number, answer in enumerate(given, 1):
         if not isinstance(answer, dict):
             raise HistoryError(f"{file}:{number}: not an answer: expected a JSON object")

@@ -46,10 +46,10 @@ def availability(history: History) -> Verdict:
 
 
 class _Outages:
-    """Judges every outage of a minority.
+    """Checks that commands were acknowledged during each outage of a minority of the nodes.
 
-    judged:    outages with an acknowledged command, or with none although the bound had passed
-    too_short: outages that ended before the bound without an acknowledged command
+    judged:    the number of outages in which a command was acknowledged, or in which the time limit was exceeded
+    too_short: the number of outages that ended before the time limit without an acknowledged command
     """
 
     def __init__(self, history: History) -> None:
@@ -110,8 +110,10 @@ class _Outages:
         until_ns: int,
         bound_ns: int,
     ) -> int:
-        """Return how long no command was acknowledged while clients waited: from the first invocation in the
-        gap until the last one completed, or until the gap ended."""
+        """Check one gap between acknowledged commands against `bound_ns`, and return how long clients waited in it.
+
+        The wait starts with the first invocation in the gap. It ends with the last completion, or with the gap.
+        """
         asked = self._asked(since_ns, until_ns)
         if not asked:
             return 0
@@ -159,7 +161,10 @@ def _silenced(fault: FaultWindow) -> list[str]:
 
 
 def _commands(history: History) -> list[Call]:
-    """Return the commands of clients that follow the leader: operations answered with a log index."""
+    """Return the calls that go through the Raft log and that clients send to the current leader.
+
+    Reads are left out, and so are calls addressed to a fixed node.
+    """
     calls = list(history.calls())
     logged = {call.invoke.f for call in calls if _acknowledged(call) is not None} - {"read"}
     return [call for call in calls if call.invoke.f in logged and call.invoke.node is None]

@@ -39,10 +39,10 @@ def leader_completeness(history: History) -> Verdict:
 def _commits(
     timeline: list[Event], nodes: list[str]
 ) -> tuple[list[Anomaly], dict[int, tuple[int, int, Event]]]:
-    """Judge each leader's commits.
+    """Check that leaders committed only entries of their own term that a majority had on disk.
 
-    Also returns the highest entry that each term's leader committed: {term: (index, the entry's term,
-    event)}. The leader's term counts, not the entry's: leaders of later terms must have the entry.
+    Return the anomalies, and the highest entry that each term's leader committed: {term: (index, the entry's term,
+    event)}. The key is the leader's term, not the entry's, because the leaders of all later terms must have the entry.
     """
     logs = {node: NodeLog() for node in nodes}
     held_by: dict[tuple[int, int], set[str]] = {}

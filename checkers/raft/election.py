@@ -71,8 +71,10 @@ def one_vote(history: History) -> Verdict:
 
 
 def _vote(event: dict[str, Any]) -> str | None:
-    """Return the candidate that the event's node voted for in its term, or None. A boot repeats the vote on
-    disk."""
+    """Return the candidate that the event's node voted for in its term, or None.
+
+    Both vote events and boot events count, since a boot event reports the vote stored on disk.
+    """
     if event["event"] == "vote":
         return str(event["for"])
     return event["voted_for"] if event["event"] == "boot" else None
@@ -102,8 +104,10 @@ def _two_leaders(term: int, claims: dict[str, dict[str, Any]]) -> Anomaly:
 
 
 def _unelected(history: History, leaders: dict[int, dict[str, dict[str, Any]]]) -> list[Anomaly]:
-    """Find leaders without a majority's votes. Nodes record a vote before they send it, so none is
-    missing."""
+    """Return an anomaly for each leader that did not get the votes of a majority.
+
+    Nodes log a vote before they send it, so the event logs contain every vote that a leader received.
+    """
     voters = events.nodes(history)
     cast: dict[tuple[int, str], set[str]] = {}
     for node in voters:

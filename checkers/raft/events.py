@@ -103,9 +103,11 @@ def timeline(history: History) -> list[Event]:
 
 
 def gaps(history: History) -> list[str]:
-    """Return a sentence for each part that is missing from the event logs.
+    """Return a description of each part that is missing from the event logs.
 
-    With a gap no checker says yes, nor no because of an event that may only be missing."""
+    If there is a gap, checkers must not answer yes. They must also not report an anomaly that a missing event could
+    explain.
+    """
     starts, counted = history.facts.get("starts"), history.facts.get("events")
     if starts is None:
         return [
@@ -156,8 +158,10 @@ def _gaps_in_boot(name: str, number: int, boot: list[Event], length: int) -> Ite
 
 
 def _unwritten(history: History) -> Iterator[str]:
-    """Yield the boots that answered Status with a higher applied index than their event log shows. A node
-    answers only what it has written to its log, so the difference was lost."""
+    """Yield a message for each boot whose Status reported a higher applied index than its event log shows.
+
+    A node reports only what it has already written to its event log, so some events must have been lost.
+    """
     written = {
         (node, number): _last_applied(boot)
         for node in nodes(history)

@@ -34,8 +34,11 @@ def invariants(history: History) -> Verdict:
 
 
 def _events(history: History, said: dict[str, Any]) -> tuple[events.Event, ...]:
-    """Return the events that the node wrote in the step of the violation, or else its last start or change of
-    role before. If no node is named, return the last commit of any node."""
+    """Return the events to show with a violation that the watchdog reported.
+
+    These are the events that the node wrote at the time of the violation, or else its last boot or role change before.
+    If the violation names no node, return the last commit of any node before it.
+    """
     time_ns, node = said["time_ns"], said.get("node")
     if not node:
         commits = [event for event in events.timeline(history) if event["event"] == "commit"]
@@ -46,8 +49,10 @@ def _events(history: History, said: dict[str, Any]) -> tuple[events.Event, ...]:
 
 
 def _operations(history: History, said: dict[str, Any]) -> tuple[int, ...]:
-    """Return the read to which the node gave a stale answer: one from the state after the entry that the
-    message names."""
+    """Return the indices of the reads that a "stale-answer" violation refers to; () for other violations.
+
+    A read matches if it was in flight at that node and time, and has the log index that the message names.
+    """
     if said["kind"] != "stale-answer":
         return ()
     found = []

@@ -86,7 +86,7 @@ class _Logs:
                 self._take_apply(event)
 
     def check_states(self) -> None:
-        """Compare each snapshot with the state that the applied entries give, as far as they are all known."""
+        """Compare each snapshot's digest with a replay of the applied entries, up to the first unknown entry."""
         state = State()
         for index in range(1, max(self.snapshots, default=0) + 1):
             entry = self.applied.get(index)
@@ -160,8 +160,10 @@ class _Logs:
             self._add("applied-uncommitted", message, event)
 
     def _check_held(self, log: NodeLog, event: Event) -> None:
-        """Compare the applied entry with the node's log. A leader may apply an entry before it is on its own
-        disk."""
+        """Check that an applied entry has the same term as the entry at that index in the node's own log.
+
+        A missing entry is allowed, because a leader may apply an entry before it is on its own disk.
+        """
         held = log.term(event["index"])
         if held is not None and held != event["term"]:
             message = (

@@ -1,5 +1,8 @@
-"""State that never goes back: a node's term and its vote in that term, across restarts; its commit index
-within one boot; its log on disk, apart from truncations (Raft, figure 2: persistent state)."""
+"""Checks that a node's state never goes backwards (Raft, figure 2: persistent state).
+
+Its term, and its vote in that term, must survive restarts. Its commit index must not decrease within one boot.
+Its log on disk must not shrink, except by truncation.
+"""
 
 from __future__ import annotations
 
@@ -118,7 +121,10 @@ class _Node:
 
 
 def _fallen_answers(history: History) -> list[Anomaly]:
-    """Compare answers to Status within one boot: an answered term may not have been durable yet."""
+    """Return an anomaly for each Status response with a lower term or commit index than the one before.
+
+    Responses are compared only within one boot, because a reported term may not have been durable yet.
+    """
     anomalies = []
     last: dict[tuple[str, int], Event] = {}
     for seen in answers(history):

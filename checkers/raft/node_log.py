@@ -6,10 +6,10 @@ from typing import Any
 
 
 class NodeLog:
-    """Entries as (term, digest) by index, over one boot; `base_index` and all indices below are compacted.
+    """A node's Raft log during one boot, as (term, digest) by index. Entries up to `base_index` are compacted.
 
-    `take` expects a node's events in order. If a node was killed between an fsync and its event, that index
-    is missing here; it is never wrong.
+    `take` must receive the node's events in order. If the node was killed after an fsync but before it logged the
+    event, that entry is missing from this copy. The entries that are present are always correct.
     """
 
     def __init__(self) -> None:

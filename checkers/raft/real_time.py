@@ -10,8 +10,10 @@ from crosswind.checkers.history import Call, order
 
 @dataclass(frozen=True, slots=True)
 class Placed:
-    """A call and its place in the log. Each command has a place of its own; a read has the place of the last
-    command that it saw."""
+    """A call and its position in the log.
+
+    Each command has its own position. A read has the position of the last command that it saw.
+    """
 
     call: Call
     place: float
@@ -19,8 +21,11 @@ class Placed:
 
 
 def out_of_order(placed: Iterable[Placed]) -> Iterator[tuple[Placed, Placed]]:
-    """Yield (earlier, later) for each `later` that was invoked after `earlier` had completed, but does not
-    come after it in the log. Of several such `earlier`, the one with the highest place. Takes n log n."""
+    """Yield the pairs (earlier, later) of calls whose order in the log contradicts real time, in O(n log n).
+
+    `later` was invoked after `earlier` had completed, but does not come after it in the log. If several calls qualify
+    as `earlier`, the one with the highest log position is reported.
+    """
     by_invocation = sorted(placed, key=lambda one: order(one.call.invoke))
     # At an info the client stopped waiting; the operation may still take effect later.
     ended = [one for one in by_invocation if one.call.type in ("ok", "fail")]

@@ -74,8 +74,11 @@ def conclude_delays(
     vacuous: Sequence[str],
     evidence: dict[str, Any],
 ) -> Verdict:
-    """Return the verdict on delays. It is unknown if events are missing, since one may be the proof, or if a fault
-    never healed, since it may have caused the delay."""
+    """Combine the findings about delays into a verdict.
+
+    The verdict is unknown if events are missing, since one of them may prove that the limit was met. It is also unknown
+    if a fault never healed, since that fault may have caused the delay.
+    """
     excuses = [*events.gaps(history), *still_harmed(history)]
     unknown = [*excuses, *(reason for delays in judged for reason in delays.unknown)]
     return conclude(
@@ -90,7 +93,10 @@ def conclude_delays(
 
 @dataclass(frozen=True, slots=True)
 class _Moment:
-    """A time after which a leader must appear soon. own_step: the step of the fault that caused it."""
+    """A start, kill or heal after which the cluster must soon have a leader.
+
+    own_step: the schedule step of the fault that was injected or healed
+    """
 
     at_ns: int
     name: str
@@ -99,9 +105,9 @@ class _Moment:
 
 
 class _Leaders:
-    """Judges how soon there was a leader.
+    """Checks how soon the cluster had a leader after each start, kill and heal.
 
-    overtaken: moments that prove nothing, since the next fault came before the bound and before recovery
+    overtaken: the number of cases that could not be judged, because another fault came before a leader or the limit
     """
 
     def __init__(self, history: History) -> None:
@@ -182,8 +188,10 @@ def strikes_nodes(fault: FaultWindow, history: History) -> bool:
 
 
 def _started(history: History) -> int:
-    """Return when a majority had booted for the first time. The time that processes need to start is the
-    host's."""
+    """Return the time at which a majority of the nodes had booted for the first time.
+
+    The time limit for a leader starts only then, because the startup time of processes depends on the host.
+    """
     asked_ns: int = history.facts["phases"]["start"]
     return max(asked_ns, _boots_ns(history)[_majority(history) - 1])
 
@@ -219,8 +227,10 @@ class _Signs:
         self._earliest = list(accumulate(reversed(earliest), min))[::-1]
 
     def after(self, at_ns: int) -> int | None:
-        """Return the first proof since at_ns: a leader's commit, or an answer to an operation invoked
-        since."""
+        """Return the time of the first evidence of a leader since at_ns, or None.
+
+        Evidence is a commit by a leader, or a successful response to an operation invoked since at_ns.
+        """
         commit, call = bisect_left(self._commits, at_ns), bisect_left(self._invoked, at_ns)
         return min((*self._commits[commit : commit + 1], *self._earliest[call : call + 1]), default=None)
 
@@ -246,8 +256,10 @@ class _Followers:
             self.followed += bool(others) and all(in_time)
 
     def _led(self) -> list[Event]:
-        """Return each command's first apply by a leader while no fault was active, except close to the
-        end."""
+        """Return, for each command, the event in which a leader first applied it.
+
+        Only events in fault-free periods are returned, and only if enough of the period was left for the followers.
+        """
         found: dict[int, Event] = {}
         for node in events.nodes(self._history):
             role = ""
@@ -296,7 +308,7 @@ class _Followers:
 
 
 def _syncs_ns(history: History) -> int:
-    """Return how long a follower may wait for two syncs of a simulated disk that its knobs make slow."""
+    """Return the extra time that a follower may need for two syncs, if the simulated disks are configured as slow."""
     knobs = (history.facts.get("tuning") or {}).get("knobs") or {}
     sync_ms = knobs.get("sync_ms", 0.0)
     return int(2 * SLOWEST_SYNC * max(0.0, sync_ms - USUAL_SYNC_MS) * 1e6)
@@ -319,7 +331,10 @@ def _calm(history: History) -> list[tuple[int, int]]:
 
 
 def _caught_up(applied: dict[str, dict[int, int]], at_ns: int) -> int:
-    """Return when every node had applied what any node had applied at at_ns; at_ns if one never did."""
+    """Return the time by which the nodes had applied the highest index that any node had applied at at_ns.
+
+    Nodes that never applied that index are ignored. The result is never earlier than at_ns.
+    """
     early = (i for indices in applied.values() for i, time in indices.items() if time <= at_ns)
     highest = max(early, default=0)
     times = [indices.get(highest) for indices in applied.values()]

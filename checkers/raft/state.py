@@ -1,6 +1,6 @@
-"""The state that applied entries give, to compare with what nodes say of theirs.
+"""A reference state machine, whose state is compared with the state that nodes report.
 
-This is an implementation of its own, from docs/event-log.md and the format of snapshots, not the system's.
+It does not use the system's code. It was written from docs/event-log.md and the format of snapshots.
 """
 
 from __future__ import annotations

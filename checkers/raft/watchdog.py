@@ -110,14 +110,15 @@ class Violation:
 
 @dataclass(slots=True)
 class _Node:
-    """The state of one node, as far as it was observed.
+    """The observed state of one node.
 
-    disk:  the terms of the entries on its disk that are synced, from index 1 on
-    first_held: {index: the lowest term of an entry that its disk held there since it started}
-    snapshot_index: the last entry that its durable snapshot contains
+    disk:  the terms of the log entries that are synced to its disk, from index 1 on
+    first_held: {index: the lowest term of any entry that its disk has held at that index since the node started}
+    snapshot_index: the index of the last entry in its durable snapshot
     unsynced: the records that it was writing when it went down
-    before: what `disk` was when it went down, without and with those records
-    promised: the highest term in its event log. votes: {term: candidate}
+    before: two versions of `disk` at the time it went down: without and with the unsynced records
+    promised: the highest term in its event log
+    votes: {term: the candidate that it voted for}
     """
 
     disk: list[int] = field(default_factory=list)
@@ -145,11 +146,11 @@ class _Node:
 
 
 class Watchdog:
-    """Checks every event as it happens; `violations` holds the broken rules.
+    """Checks every event of a simulated cluster as it happens, and collects the broken rules in `violations`.
 
-    state:   what the entries that nodes have applied give
-    term_at: (node, index) -> the term of that entry in the node's log in memory, None where it has none
-    terms:   node -> the terms of all entries of its log, from index 1 on; None where it is compacted
+    state:   the reference state machine, after all entries that nodes have applied
+    term_at: (node, index) -> the term of that entry in the node's in-memory log, or None if there is no such entry
+    terms:   node -> the terms of all entries of its log, from index 1 on, with None for compacted entries
     """
 
     def __init__(
@@ -202,7 +203,7 @@ class Watchdog:
         }
 
     def note(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None:
-        """Take a line of the node's event log (docs/event-log.md)."""
+        """Check one event that a node has written to its event log (docs/event-log.md)."""
         self.steps += 1
         if node in self._first_in:
             self._check_begin(node, time_ns, event, fields)
@@ -211,7 +212,7 @@ class Watchdog:
             take(node, time_ns, fields)
 
     def durable(self, node: str, time_ns: int, records: Iterable[Any]) -> None:
-        """Take the records of a node's log that its disk has just synced."""
+        """Track and check the log records that a node has just synced to its disk."""
         of = self._nodes[node]
         for record in records:
             entry = getattr(record, "entry", None)
@@ -248,7 +249,7 @@ class Watchdog:
             self._object("entries-lost", message, time_ns, node)
 
     def _remember(self, node: str, time_ns: int, state: Any) -> None:
-        """Take the term and vote that the node's disk has just synced."""
+        """Record the term and vote that a node has just synced to disk, and check that neither went backwards."""
         of = self._nodes[node]
         if state.term < of.disk_term:
             message = f"wrote term {state.term} to its disk after term {of.disk_term}"
@@ -284,7 +285,10 @@ class Watchdog:
         return self._leaders.get(term)
 
     def tells(self, node: str, term: int, last_index: int, applied_index: int) -> str:
-        """Compare what a node says of itself with its disk and its event log. Return what differs; "" if nothing."""
+        """Check that a node's reported status is not ahead of its disk and its event log.
+
+        Return a description of the first difference, or "" if there is none.
+        """
         of = self._nodes[node]
         if term > of.disk_term:
             return f"that it is in term {term}, while its disk has term {of.disk_term}"
@@ -311,9 +315,9 @@ class Watchdog:
     def sends_match(self, node: str, time_ns: int, term: int, index: int, entry_term: int | None) -> None:
         """Check that acknowledged entries are on the node's own disk when it sends the acknowledgement.
 
-        entry_term: the term of the last acknowledged entry; None if the node is in a later term by now, and
-        its log may have changed. Then its disk must have held, at some time, an entry of `term` or earlier
-        there.
+        entry_term: the term of the last acknowledged entry. It is None if the node has since moved to a later term,
+            because its log may have changed. In that case, its disk must at some time have held an entry at `index`
+            from `term` or an earlier term
         """
         of = self._nodes[node]
         if entry_term is None:
@@ -351,8 +355,11 @@ class Watchdog:
         self._waiting -= 1
 
     def calm(self, since_ns: int, now_ns: int, healthy: int, bound_ns: int) -> None:
-        """Check that a connected majority commits. No fault changed from since_ns to now_ns; `healthy` is
-        the number of nodes that were up and connected."""
+        """Check that the cluster did not go longer than `bound_ns` without a commit while a majority was healthy.
+
+        since_ns, now_ns: a period in which no fault was injected or healed
+        healthy: the number of nodes that were up and connected in that period
+        """
         if healthy < self._quorum or self._asked_ns is None:
             return
         until_ns = now_ns if self._waiting else self._last_asked_ns
@@ -375,7 +382,9 @@ class Watchdog:
             self._object("same-timeout", message, time_ns, node)
 
     def stands_at(self, node: str, time_ns: int, index: int, term: int, digest: str, data: bytes) -> None:
-        """Check a node's state at the end of the run: its event log must cover it, and the entries must produce it.
+        """Check a node's state at the end of the run.
+
+        Its event log must show all entries that it applied, and its state must match a replay of these entries.
 
         index, term:  the last entry that the node applied
         data, digest: a snapshot of the state, and the snapshot's digest
@@ -399,10 +408,10 @@ class Watchdog:
         apply: Callable[[int, str, str], tuple[str, dict[str, Any]]],
         restored: Callable[[], bytes],
     ) -> None:
-        """Check, after the end of a run, that the node's state machine is right for entries that the run did not have.
+        """Test a node's state machine after the run, with extra entries for cases that short runs never reach.
 
-        apply: gives it an entry (index, kind, command), and returns the outcome and the answer
-        restored: saves and restores its state, and returns the data of another snapshot
+        apply:    applies an entry (index, kind, command) to the state machine, and returns the outcome and the answer
+        restored: saves and restores the state machine, and returns the data of a snapshot taken after that
         """
         for index, (kind, command) in enumerate(long_life(), self.state.index + 1):
             outcome, answer = apply(index, kind, command)
@@ -443,8 +452,10 @@ class Watchdog:
         return bool(self._leaders) and self._leaders[max(self._leaders)] != node
 
     def has_read(self, node: str, time_ns: int, applied_index: int, committed: int) -> None:
-        """Check a read answered from the state after applied_index. committed: the last committed index when
-        the read began."""
+        """Check that a read, answered from the state at `applied_index`, is not stale.
+
+        committed: the last committed index when the read began
+        """
         self._asked_ns = None
         if applied_index < committed:
             message = (
@@ -456,7 +467,10 @@ class Watchdog:
     def shows(
         self, node: str, time_ns: int, key: str, index: int, seen: tuple[str | None, tuple[str, ...]]
     ) -> None:
-        """Check the register and the list that a read returns. index: the last entry in the state that it read"""
+        """Check the register and the list that a read returned against the reference state machine.
+
+        index: the last entry that was applied to the state from which the node answered
+        """
         if index > self.state.index:
             message = f"answered a read from the state after entry {index}, which no node has applied"
             self._object("wrong-answer", message, time_ns, node)
@@ -706,7 +720,7 @@ class Watchdog:
             self._object("apply-differs", message, time_ns, node)
 
     def _snapshot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        """Check that a snapshot matches the other nodes' state at its index, and does not take the node back."""
+        """Check that a snapshot matches other nodes' state at its index, and that restoring it undoes no entries."""
         of, index = self._nodes[node], fields["index"]
         self._check_state(node, time_ns, index, (fields["term"], fields["digest"]))
         if not fields["restored"]:

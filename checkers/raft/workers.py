@@ -110,7 +110,7 @@ class _Judge:
         ]
 
     def caused_by_leaders(self, worker: str) -> Iterator[Anomaly]:
-        """Yield each time that the worker went offline with a change of leader, though nothing silenced it."""
+        """Yield an anomaly for each time that a new leader reported a healthy worker as offline."""
         for before, state in pairwise(self._states):
             at_ns = state["time_ns"]
             if before["workers"].get(worker) != ONLINE or state["workers"].get(worker) == ONLINE:
@@ -138,8 +138,11 @@ class _Judge:
         )
 
     def _judge_staying_offline(self, worker: str, since_ns: int, until_ns: int) -> None:
-        """Judge that a stopped worker stays offline. A leader that fails right after it marked the worker may
-        not have committed that; so the next two answers may still show it online."""
+        """Check that a stopped worker stays offline once it has been reported offline.
+
+        The next two responses may still show it online, because a leader that fails right after marking the worker
+        offline may not have committed that change.
+        """
         seen = [*self._seen(worker, since_ns, until_ns)]
         later = [*dropwhile(lambda answer: answer[1], seen)]
         self.unnoticed += not later
@@ -154,14 +157,17 @@ class _Judge:
             self.anomalies.append(Anomaly("online-while-stopped", message, time_ns=at_ns))
 
     def _leaderless_ns(self, since_ns: int, until_ns: int) -> int:
-        """Return how long no leader answered between two leaders."""
+        """Return the total time between since_ns and until_ns during which leader changes left no leader answering."""
         return sum(
             max(0, min(came_ns, until_ns) - max(left_ns + POLL_NS, since_ns))
             for left_ns, came_ns in self._changes
         )
 
     def judge_stop(self, fault: FaultWindow, worker: str) -> None:
-        """Judge one fault on a worker. A fault shorter than the bound may go unnoticed."""
+        """Check that a worker hit by a fault was reported offline in time, and online again after the heal.
+
+        A fault that is shorter than the time limit may go unnoticed.
+        """
         if not fault.took_effect:
             return
         self.stops += 1
@@ -181,8 +187,10 @@ class _Judge:
             self.slowest_online_ns = max(self.slowest_online_ns, took_ns)
 
     def judge_end(self, name: str) -> None:
-        """Judge that the worker is online in the last answer. It may still be looking for the leader, so
-        only a worker missing for longer than the bound is an anomaly."""
+        """Check that the leader's last response shows the worker as online.
+
+        The worker may still be looking for the leader, so being offline is an anomaly only after the time limit.
+        """
         last = self._states[-1]
         missing = list(takewhile(lambda s: s["workers"].get(name) != ONLINE, reversed(self._states)))
         if not missing:

@@ -1,1 +1,1 @@
-"""Checks of a run itself: whether it could have failed, and whether the system went on."""
+"""Checks of a run itself: whether it could have revealed a violation, and whether the system kept making progress."""

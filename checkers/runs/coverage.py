@@ -1,17 +1,19 @@
 """Coverage: whether a run could have shown a violation.
 
-The verdict is vacuous if fewer than OK_OPERATIONS operations succeeded, if all operations of one kind failed,
-if a planned nemesis injected no fault, if no operation was in flight during its faults, or if there is no
-proof that a fault took effect, or the system's own traffic refutes it (refuted.py). A pair of faults also needs
-proof of their order (pairs.py).
+The verdict is vacuous in each of these cases:
 
-A hunt, which counts the proven kinds of fault itself, may allow a run of faults back to back to skip some. These are
-then named in a warning.
+- Fewer than OK_OPERATIONS operations succeeded, or all operations of one kind failed.
+- A planned nemesis injected no fault, or no operation was in flight during its faults.
+- There is no proof that a fault took effect, or the system's own traffic refutes the proof (refuted.py).
+- There is no proof that the two faults of a pair happened in the planned order (pairs.py).
 
-The verdict is unknown if a fault was still active at the end, since other checkers assume a healthy system
-then, and if final reads were not answered, since they would show lost data.
+A hunt keeps its own count of the kinds of fault that were proven. So it may allow a run that injects faults back to
+back to skip some of them. A warning then names the skipped faults.
 
-Where several workloads share a run, each must also have its own successes and final reads.
+The verdict is unknown if a fault was still active at the end, since other checkers assume a healthy system at that
+time. It is also unknown if final reads were not answered, since they are what would reveal lost data.
+
+If several workloads share a run, each must have its own successful operations and final reads.
 """
 
 from __future__ import annotations
@@ -98,7 +100,10 @@ def coverage(history: History) -> Verdict:
 
 
 def workload_coverage(history: History) -> Verdict:
-    """Judge one of several workloads by its part of the history. `coverage` judges the faults."""
+    """Check the coverage of one workload in a run that has several, given that workload's part of the history.
+
+    The faults themselves are checked once for the whole run, by `coverage`.
+    """
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     calls, faults = table_of(history), list(history.faults())

@@ -12,7 +12,11 @@ _SYMPTOMS = ("stale-read", "reads-go-back", "lost-element", "revived-element")
 
 
 def about_deletes(history: History, verdicts: Sequence[Verdict]) -> Iterator[str]:
-    """Yield a warning for a method that was not used, and for one that may explain a violation without faults."""
+    """Yield warnings about the client's `delete` or `remove` method.
+
+    One warning says that the method was not used because it did not behave like a delete. The other says that the
+    method may explain a violation that occurred before any fault.
+    """
     for workload, deletes in history.facts.get("deletes", {}).items():
         method = deletes["method"]
         remedy = f"if it has another purpose, rename it or set `{method} = None` in Client"

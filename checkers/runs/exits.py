@@ -1,4 +1,4 @@
-"""Exits: processes that ended unexpectedly. A node that stops itself has found an error in itself."""
+"""Checks that no process ended unexpectedly. A node that exits by itself has detected an internal error."""
 
 from __future__ import annotations
 

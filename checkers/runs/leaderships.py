@@ -1,10 +1,12 @@
-"""Tells changes of leader from a flickering answer, in systems whose nodes only say whether they lead.
+"""Detects changes of leader in systems whose nodes report only whether they are the leader.
 
-A node that says so has not always won an election. It may have denied it for a moment, it may be a deposed leader
-that does not know yet, or the answer may come from a peer with old news. So a claim counts only if
+A node that starts to claim leadership has not always won an election. Its answer may have flickered, it may be a
+deposed leader that does not know it yet, or the answer may come from a peer with stale information. So a claim counts
+as a change of leader only in these cases:
 
-- the last leader makes no claim in the next polls, and either none in this one, or the node stands by its own; or
-- the node has made no claim as a leader for some seconds, and does not take this one back in the next poll.
+- The previous leader makes no claim in the next polls. In addition, it makes none in the current poll, or the new node
+  does not withdraw its own claim.
+- The node has not claimed leadership for some seconds, and does not withdraw this claim in the next poll.
 
 A leadership of less than a second may therefore be missed.
 """
@@ -36,7 +38,10 @@ class Leadership:
 
 @dataclass(slots=True)
 class _Poll:
-    """The answers of one moment. claims: {node that leads: its term}. A node's term changes only after a denial."""
+    """The nodes' answers to one poll of their roles.
+
+    claims: {node that claims to be leader: its term}. A node's term changes only after it has denied being leader
+    """
 
     time_ns: int
     claims: dict[str, int] = field(default_factory=dict)
@@ -44,7 +49,10 @@ class _Poll:
 
 
 def observed(history: History) -> list[Leadership]:
-    """Return the first leader, or with shards the first ones, and each node that took over, in order of time."""
+    """Return the first leader and each later change of leader, in order of time.
+
+    A sharded system may have several first leaders.
+    """
     polls = _polls(history.observations)
     sharded = bool(history.facts.get("sharded"))
     found: list[Leadership] = []
@@ -70,7 +78,7 @@ def observed(history: History) -> list[Leadership]:
 
 
 def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
-    """Return those of a run's leaderships in which another node took over after the load had begun."""
+    """Return the entries of `won` in which a different node became leader after the load had started."""
     load_ns = (history.facts.get("phases") or {}).get("load", 0)
     return [
         new
@@ -82,10 +90,10 @@ def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
 def _takes_over(
     node: str, leaders: set[str], polls: Sequence[_Poll], *, is_recent: bool, is_old: bool
 ) -> bool:
-    """Return whether a node's claim in the first of these polls counts as a change of leader.
+    """Return whether a node's claim to be leader, in the first of `polls`, counts as a change of leader.
 
-    is_recent: the node has led before, and has claimed to lead within QUIET_NS
-    is_old:    it has led before, and has never denied it since
+    is_recent: the node has been leader before, and its last claim was within QUIET_NS
+    is_old:    the node has been leader before, and has never denied being leader since
     """
     alone = [leaders.isdisjoint(poll.claims) for poll in polls]
     denied = [node in poll.denials for poll in polls]

@@ -18,7 +18,10 @@ def logs(history: History) -> Verdict:
 
 
 def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
-    """Judge {node: the facts of its logs}. A log that was not read spoils the verdict only if it has patterns."""
+    """Check that no node logged a line that matches its patterns. `nodes` maps each node to the facts of its logs.
+
+    An unreadable log makes the verdict unknown only if there were patterns to search it for.
+    """
     searched = {node for node, said in nodes.items() if said["patterns"]}
     patterns = [*dict.fromkeys(pattern for said in nodes.values() for pattern in said["patterns"])]
     lines = sum(said["lines"] for node, said in nodes.items() if node in searched or not searched)

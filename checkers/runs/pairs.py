@@ -1,4 +1,4 @@
-"""The proof of pairs of faults: each half took effect, in the order and on the node that the pair names."""
+"""Checks that both faults of a planned pair took effect, in the planned order and on the planned node."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ RECOVERY_S = 2.0
 
 
 def made_pairs(history: History) -> list[tuple[Mapping[str, Any], str]]:
-    """Return each pair whose second half began, as the run has stored it, and what its proof lacks ("": nothing)."""
+    """Return the stored record of each pair of faults whose second fault was started, with a message.
+
+    The message says why the pair is not proven, and is "" if it is proven.
+    """
     faults = {fault.step: fault for fault in history.faults()}
     made = history.facts.get("back_to_back", {}).get("pairs", ())
     recovery_ns = (RECOVERY_S + (history.facts.get("failover_s") or 0)) * NS_PER_S
@@ -26,12 +29,12 @@ def made_pairs(history: History) -> list[tuple[Mapping[str, Any], str]]:
 
 
 def proven_pairs(history: History) -> list[str]:
-    """Return the name of each pair that has its proof, once for each time."""
+    """Return the names of the pairs of faults that provably ran as planned. A name repeats for each such time."""
     return [pair["name"] for pair, lacking in made_pairs(history) if not lacking]
 
 
 def unproven_pairs(history: History) -> Iterator[str]:
-    """Yield a reason for each pair that the run asked for, and has never proven."""
+    """Yield a reason for each requested pair of faults that never provably ran as planned."""
     made = made_pairs(history)
     for asked in history.facts.get("back_to_back", {}).get("asked_pairs", ()):
         lacks = [

@@ -61,7 +61,10 @@ def progress(history: History) -> Verdict:
 
 
 def workload_progress(history: History) -> Verdict:
-    """Judge one of several workloads by its part of the history. `progress` judges the leaders."""
+    """Check the progress of one workload in a run that has several, given that workload's part of the history.
+
+    Changes of leader are checked once for the whole run, by `progress`.
+    """
     from crosswind.checkers.online.stored import table_of  # with numpy
 
     faults = [fault for fault in history.faults() if fault.took_effect and fault.does.harms]
@@ -77,18 +80,18 @@ def workload_progress(history: History) -> Verdict:
 
 
 def can_fail_over(history: History) -> bool:
-    """Return whether at least two nodes can lead. Nodes that cannot have the role "up"."""
+    """Return whether at least two nodes can become leader. A node that reports the role "up" cannot."""
     others = {said["node"] for said in history.observations if said["role"] == "up"}
     return has_leaders(history) and len(set(history.facts.get("nodes") or ()) - others) > 1
 
 
 def has_leaders(history: History) -> bool:
-    """Return whether the system has leaders. Older runs say so only by their failover_s."""
+    """Return whether the system has leaders. For older runs, this is inferred from their failover_s."""
     return bool(history.facts.get("has_leaders", history.facts.get("failover_s", 0) is not None))
 
 
 def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
-    """Return (anomalies, reasons for not knowing) for the nodes that did not serve again at the end."""
+    """Return the anomalies, and the reasons for an unknown verdict, for nodes that did not serve after the faults."""
     call, phases, faults = history.facts["roll_call"], history.facts["phases"], list(history.faults())
     damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
     damaged |= {node for fault in faults for node in fault.evidence.get("excused", ())}
@@ -126,13 +129,16 @@ def _only_restarts(fault: FaultWindow) -> bool:
 
 
 def _damages(fault: FaultWindow) -> bool:
-    """Return whether the fault damaged data, so that a node may never serve again. A node added anew must serve."""
+    """Return whether the fault damaged a node's data, which excuses the node from serving again.
+
+    Return False if the node was added to the cluster again as a new member, since it must then serve.
+    """
     is_lasting = fault.target != "slow" and "added" not in fault.evidence
     return fault.took_effect and "data" in fault.does.harms and is_lasting
 
 
 def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
-    """Return (anomalies, reasons for not knowing) if no operation succeeded after the last fault."""
+    """Return the anomalies, and the reasons for an unknown verdict, if nothing succeeded after the last fault."""
     phases = history.facts.get("phases") or {}
     if history.facts.get("recovered") is not False or "heal" not in phases or "end" not in phases:
         return [], []
@@ -179,7 +185,7 @@ def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
 
 
 def _leading(history: History, at_ns: int) -> list[str]:
-    """Return the nodes that led by their last answer before this time."""
+    """Return the nodes whose last response up to at_ns said that they were the leader."""
     roles = {said["node"]: said["role"] for said in history.observations if said["time_ns"] <= at_ns}
     return [node for node, role in roles.items() if role == "leader"]
 
@@ -203,7 +209,10 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
 
 
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
-    """Return the faults that spared a majority of each role, counting the nodes that concurrent faults hit too."""
+    """Return the faults that left a majority of the nodes of each role unaffected.
+
+    Nodes hit by concurrent faults count as affected too.
+    """
     facts = history.facts
     roles = {} if facts.get("equal_nodes", True) else facts["roles"]
     sizes = Counter(map(roles.get, facts.get("nodes") or ()))

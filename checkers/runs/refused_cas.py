@@ -1,13 +1,13 @@
-"""Compare-and-sets that answered False although the register held the expected value.
+"""Finds compare-and-sets that returned False although the register held the expected value.
 
-A client's False says only that nothing was replaced. It may stand for a conflict or an abort, and some stores let
-different keys conflict. So a False is not part of the search for an order. It is judged afterwards:
+A result of False says only that nothing was replaced. The cause may be a conflict or an abort, and in some stores even
+different keys can conflict. So the linearizability check ignores such a cas, and this module judges it afterwards:
 
-- The register held the value throughout, if an operation showed it before and another one afterwards. That holds
-  since the history is linearizable, and each value is written once. Only nil can come back, so for nil no
-  delete may have taken effect between the two.
-- Such a False is a violation if nothing can have caused a conflict or an abort. Otherwise it is a warning. Causes
-  are any other operation in flight, a fault, and a write to the register with an unknown outcome, which may hold a
+- The register held the expected value during the whole cas if one operation showed that value before it and another one
+  after it. This follows because the history is linearizable and each value is written only once. Only nil can return,
+  so for nil there must also be no delete that may have taken effect between the two operations.
+- Such a cas is a violation if nothing can have caused a conflict or an abort, and otherwise a warning. Possible causes
+  are another operation in flight, a fault, and a write to the register with an unknown outcome. Such a write may hold a
   lock until a later write has succeeded.
 """
 
@@ -33,7 +33,10 @@ REMEDY = "if False meant something other than a mismatch, raise crosswind.Fail i
 
 
 class _Refusal(NamedTuple):
-    """A False, and the operations that showed its expected value. before: None if the register was still empty"""
+    """A cas that returned False, with the operations that showed its expected value before and after it.
+
+    before: None if the register was still empty
+    """
 
     cas: Call
     done: Op
@@ -46,10 +49,11 @@ class _Refusal(NamedTuple):
 class _Register:
     """The known state of a register at one point of the history.
 
-    value:     what the latest answer showed; shown_by: that call
-    doubt_ns:  when a write last ended with an unknown outcome, until a later write has succeeded
-    refusals:  those that expected `value`, and wait for an operation that shows it again
-    deletes:   {invocation of a delete that did not fail: when it was acknowledged, or infinity}
+    value:    the value that the latest successful operation read or wrote
+    shown_by: the call that first showed this value
+    doubt_ns: when a write last ended with an unknown outcome; None once a later write has succeeded
+    refusals: the cas operations that expected `value` and returned False, until an operation shows the value again
+    deletes:  {index of a delete that did not fail: when it was acknowledged, or infinity}
     """
 
     value: Value = None
@@ -59,13 +63,16 @@ class _Register:
     deletes: dict[int, float] = field(default_factory=dict)
 
     def may_be_deleted_since(self, before: Call | None) -> bool:
-        """Return whether a delete may have taken effect after an operation, or at all."""
+        """Return whether a delete may have taken effect after the call `before`, or at any time if that is None."""
         since_ns, own = (before.invoke.time_ns, before.invoke.index) if before else (-math.inf, None)
         return any(end_ns >= since_ns for index, end_ns in self.deletes.items() if index != own)
 
 
 def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
-    """Add the wrong refusals of a user's system to a verdict on linearizability, if that is yes."""
+    """Return the linearizability verdict, extended by compare-and-sets that wrongly returned False.
+
+    They become anomalies, or a warning if a conflict may explain them. Only a yes for a user's system is changed.
+    """
     from crosswind.checkers.online.stored import streamed, table_of  # with numpy
 
     if verdict.valid is not Validity.YES or "system" not in history.facts:
@@ -90,7 +97,7 @@ def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
 
 
 def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
-    """Yield each False during which the register held the expected value."""
+    """Yield each cas that returned False although the register held the expected value for its whole duration."""
     registers: defaultdict[str, _Register] = defaultdict(_Register)
     invoked: dict[object, Op] = {}
     for op in ops:
@@ -116,7 +123,10 @@ def _refusals(ops: Iterable[Op]) -> Iterator[_Refusal]:
 
 
 def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
-    """Note an operation that succeeded. Yield the refusals whose expected value it found still there."""
+    """Update the register's known state with a successful operation.
+
+    Yield the earlier failed compare-and-sets whose expected value this operation still found in the register.
+    """
     began_ns = call.invoke.time_ns
     what = done.value[1] if done.f == "read" else call.invoke.value[1]
     found, left = what if done.f == "cas" else (what, what)

@@ -1,4 +1,4 @@
-"""Faults whose proof the system's own traffic refutes."""
+"""Finds faults that were reported as effective, although the system's own traffic shows that they were not."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def refuted(history: History) -> Iterator[str]:
 
 
 def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str]:
-    """Yield a warning for each kind of fault that the operations could not have refuted."""
+    """Yield a warning for each kind of fault whose effect cannot be cross-checked against the clients' operations."""
     facts = history.facts
     if "system" not in facts or "silences" not in facts:  # earlier releases have stored no spans
         return
@@ -49,7 +49,7 @@ def unconfirmed(history: History, faults: Sequence[FaultWindow]) -> Iterator[str
 
 
 def _released_spans(faults: Sequence[FaultWindow]) -> Iterator[Mapping[str, Any]]:
-    """Yield the spans in which nodes were silent, for a run that has not recorded them."""
+    """Yield the periods in which faults had paused or stopped nodes, for older runs that did not record them."""
     for it in faults:
         if state := SILENCING.get(it.nemesis):
             yield {
@@ -62,7 +62,7 @@ def _released_spans(faults: Sequence[FaultWindow]) -> Iterator[Mapping[str, Any]
 
 
 def cuts_clients(fault: FaultWindow) -> bool:
-    """Return whether a fault parts a node from the clients, and not from its peers."""
+    """Return whether a fault separates a node from the clients, rather than from its peers."""
     return "links" in fault.does.harms and "clients" in fault.target
 
 
@@ -75,9 +75,10 @@ def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
 
 
 def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> float:
-    """Return when a span of silence ended, or the earlier time at which another fault could restart its nodes.
+    """Return the end of a period in which nodes were paused or down.
 
-    Routine work that is not a fault does not count, since it restarts only nodes that no fault has silenced.
+    If another fault could have restarted these nodes earlier, return that time instead. Maintenance actions are
+    ignored, since they restart only nodes that no fault has paused or stopped.
     """
     restarts_ns = [
         other.inject_ns

@@ -15,10 +15,12 @@ SAYS_LITTLE = "so the verdict says little about them"
 
 
 def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, Any], list[str]]:
-    """Return the figures (faults, invoked, succeeded), empty without faults, and warnings.
+    """Count the operations that ran during faults, and warn if none of them succeeded.
 
-    An operation counts if it was invoked during a fault, and succeeded if it was also completed during one.
-    failed: the verdict is no, which needs no such warning
+    Return a dict with the counts "faults", "invoked" and "succeeded" (empty without faults), and a list of warnings.
+    An operation counts as invoked if it started during a fault, and as succeeded if it also succeeded during one.
+
+    failed: whether the verdict is no, in which case the warning is not needed
     """
     faults = _faults(history)
     if not faults:
@@ -71,8 +73,10 @@ def _inside(ops: Sequence[Op], edges: Sequence[tuple[float, bool]]) -> Iterator[
 
 
 def _faults(history: History) -> list[tuple[str, float, float]]:
-    """Return each fault's name, beginning and end: as a reader found them, or as our own nemesis recorded
-    them."""
+    """Return each fault's name, start and end.
+
+    They come from the facts for a history read from another tool's file, and otherwise from our nemesis' operations.
+    """
     found = history.facts.get("faults")
     if found is None:
         try:

@@ -1,4 +1,4 @@
-"""The versions that nodes ran, and what a run's upgrades did not try or made worse (nemesis/operator/upgrade.py)."""
+"""Tracks the versions that nodes ran, and reports incomplete or harmful upgrades (nemesis/operator/upgrade.py)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ RECOVERY = 0.25
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """From time_ns on, a node was started with this version."""
+    """A change of one node's version: from time_ns on, `node` ran `version`."""
 
     time_ns: int
     node: str
@@ -43,7 +43,11 @@ def moves(faults: Sequence[FaultWindow]) -> list[Move]:
 
 
 def unproven_upgrades(history: History, faults: Sequence[FaultWindow], calls: CallTable) -> Iterator[str]:
-    """Yield a reason if a node kept its program, whatever the others did, or if mixed versions served no client."""
+    """Yield the reasons why the run's upgrades prove nothing.
+
+    One reason is that a node still ran its old program after an upgrade, even if other nodes were upgraded.
+    The other is that no operation succeeded while the versions were mixed.
+    """
     yield from [it.summary for it in faults if it.nemesis == UPGRADE and it.evidence.get("refuted")][:1]
     mixed = [*_mixed(history, moves(faults))]
     if mixed and not any(calls.served(*window) for window in mixed):
@@ -64,10 +68,12 @@ def unfinished_upgrades(history: History, faults: Sequence[FaultWindow]) -> list
 
 
 def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: CallTable) -> list[str]:
-    """Return a warning if far fewer operations succeeded with mixed versions: of all, of a function, or at a node.
+    """Return a warning if the success rate of operations fell sharply while nodes ran different versions.
 
-    That breaks no guarantee. Only times without a fault count. They are compared with the time before the first
-    upgrade, and since that is short, also with all times without mixed versions."""
+    The rate is checked overall, per function and per node. A fall is only a warning, since it breaks no guarantee.
+    Only periods without a fault count. They are compared with the time before the first upgrade. That time is short,
+    so they are also compared with all periods without mixed versions.
+    """
     mixed = [*_mixed(history, moves(faults))]
     if not mixed:
         return []
@@ -90,7 +96,7 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
 
 
 class _Successes(NamedTuple):
-    """How many of some operations succeeded."""
+    """The number of successful operations in a group, and the size of the group."""
 
     ok: int
     total: int
@@ -102,11 +108,14 @@ class _Successes(NamedTuple):
         return cls(sum(calls[it] for it in kinds if it[1] == "ok"), sum(calls[it] for it in kinds))
 
     def lost(self, usual: _Successes) -> float:
-        """Return how many more would have succeeded at the usual share."""
+        """Return how many more operations would have succeeded at the success rate of `usual`."""
         return self.total * usual.ok / usual.total - self.ok if usual.total else 0.0
 
     def has_collapsed(self, usual: _Successes) -> bool:
-        """Return whether the share fell far, and further than chance explains (a two-proportion z-test)."""
+        """Return whether the success rate is at least COLLAPSE below that of `usual`.
+
+        The difference must also be statistically significant in a two-proportion z-test.
+        """
         if not self.total or (fall := self.lost(usual) / self.total) < COLLAPSE:
             return False
         share = (self.ok + usual.ok) / (self.total + usual.total)
@@ -114,7 +123,7 @@ class _Successes(NamedTuple):
 
 
 def _collapsed(seen: Counter[Kind], baseline: Counter[Kind]) -> Iterator[tuple[str, _Successes, _Successes]]:
-    """Yield the groups of operations whose successes collapsed, with their figures now and in the baseline."""
+    """Yield each group of operations whose success rate fell sharply, with its counts in `seen` and `baseline`."""
     groups: dict[str, tuple[str | None, str | None]] = {"operations": (None, None)}
     groups |= {f"{f} operations": (f, None) for f, _, _ in seen}
     groups |= {f"operations at {node}": (None, node) for _, _, node in seen if node}
@@ -128,7 +137,7 @@ def _collapsed(seen: Counter[Kind], baseline: Counter[Kind]) -> Iterator[tuple[s
 
 
 def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int, int]]:
-    """Yield the times of the load without a fault."""
+    """Yield the periods (start, end) of the load phase in which no fault was active."""
     phases = history.facts.get("phases") or {}
     if "load" not in phases or "heal" not in phases:
         return

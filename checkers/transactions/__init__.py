@@ -78,7 +78,7 @@ def transactions(
 
 
 def _together(verdicts: dict[str, Verdict]) -> Verdict:
-    """Return the verdict on several models. It is vacuous only if none of them could have been broken."""
+    """Combine the verdicts for several consistency models. The result is vacuous only if all of them are vacuous."""
     tried = [verdict for verdict in verdicts.values() if verdict.valid is not Validity.VACUOUS]
     valid = worst(tried or verdicts.values())
     deciding = {name: verdict for name, verdict in verdicts.items() if verdict.valid is valid}

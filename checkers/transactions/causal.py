@@ -1,8 +1,9 @@
-"""Causal consistency: a transaction sees the writes of all that causally precede it.
+"""Causal consistency: a transaction sees the writes of all transactions that causally precede it.
 
-A transaction's causes are the one before it in its process, and those whose writes it read. If it reads a key, every
-other writer of the key in its causal past wrote before the version that it read. These steps depend on no choice, so
-the history is causal exactly if they close no cycle (Biswas and Enea, OOPSLA 2019).
+The direct causes of a transaction are the previous transaction of its process, and the transactions whose writes it
+read. If it reads a version of a key, all other writes of that key in its causal past must precede that version.
+These dependencies follow from the history without any search. The history is causal exactly if they form no cycle
+(Biswas and Enea, OOPSLA 2019).
 """
 
 from __future__ import annotations
@@ -21,14 +22,15 @@ _BYTES_AN_ENTRY = 50
 
 
 class TooLargeError(Exception):
-    """The causal pasts take more time or memory than is allowed; the message says which."""
+    """Raised if computing the causal order exceeds the time or memory limit. The message says which."""
 
 
 class Causes:
-    """The causal order of committed transactions.
+    """The causal order of committed transactions, computed with vector clocks.
 
-    Writers are put into chains, in which each causally precedes the next. A process keeps its chain, and another may
-    continue it once the process has ended. So clocks stay short although crashed clients get new processes.
+    Writers are grouped into chains, in which each writer causally precedes the next. A vector clock has one entry per
+    chain. A process keeps its chain, and another process may continue it after the first has ended. This keeps the
+    clocks short, although every crashed client continues as a new process.
     """
 
     def __init__(self, facts: Facts, sessions: Iterable[Step]) -> None:
@@ -49,9 +51,13 @@ class Causes:
         self._writers: dict[int, dict[int, list[int]]] = defaultdict(dict)
 
     def steps(self, order: Sequence[int], left_s: Callable[[], float], memory_bytes: int) -> Iterator[Step]:
-        """Yield a step from each writer that a read must have seen to the writer of what it read, or INITIAL.
+        """Yield the dependencies between writers that causal consistency requires.
 
-        order: the committed transactions, each after its causes. Raises TooLargeError.
+        Each leads from a writer in a read's causal past to the writer of the version that was read, or to INITIAL.
+
+        order: the committed transactions, each after its causes
+
+        Raises TooLargeError if the time or memory limit is exceeded.
         """
         continued = {*self._previous.values()}
         own: dict[int, int | None] = {}
@@ -77,7 +83,7 @@ class Causes:
                 )
 
     def explained(self, cycle: Cycle) -> Cycle:
-        """Return the cycle with the chain of causes behind each step that `steps` gave."""
+        """Return the cycle with `via` set on each VIEW dependency: the causal path from its source to the reader."""
         return cycle._replace(
             steps=tuple(
                 step._replace(via=self._path(step)) if step.relation == VIEW else step for step in cycle.steps
@@ -85,7 +91,10 @@ class Causes:
         )
 
     def _causes(self, t: int) -> Iterator[tuple[int, Read | None]]:
-        """Yield the direct causes, each with the read that saw it. A read of a list sees all that appended to it."""
+        """Yield the direct causal predecessors of transaction `t`, each with the read that saw it, or None.
+
+        A read of a list depends on every transaction that appended one of its elements.
+        """
         for read in self._reads.get(t, ()):
             if read.writer != INITIAL:
                 order = self._facts.orders.get(read.key, [read.writer])
@@ -107,7 +116,11 @@ class Causes:
         return clock.get(chain, 0) >= number
 
     def _overwritten(self, read: Read, clock: Clock) -> Iterator[Step]:
-        """Yield a step from the key's last writer in each chain, unless it causally precedes what was read."""
+        """Yield dependencies from the writers of the key in the reader's causal past to the writer that `read` saw.
+
+        Only the last writer in each chain (see Causes) is needed. It is skipped if it already causally precedes the
+        version that was read.
+        """
         known = self._clocks.get(read.writer, {})
         for chain, numbers in self._writers[read.key].items():
             at = bisect_right(numbers, clock.get(chain, 0))
@@ -115,7 +128,11 @@ class Causes:
                 yield Step(self._chains[chain][numbers[at - 1] - 1], read.writer, VIEW, read.key, read.op)
 
     def _extend(self, t: int, chain: int | None, free: set[int]) -> int:
-        """Add a writer to its process' chain, or to a free one that ends in its past, or to a new one."""
+        """Append the writer `t` to a chain of causally ordered writers, and return the chain's number.
+
+        Use the chain of its process if there is one. Otherwise reuse a free chain whose last writer causally precedes
+        `t`, or start a new chain.
+        """
         clock = self._clocks[t]
         if chain is None:
             whole = (each for each, seen in clock.items() if each in free and seen == len(self._chains[each]))
@@ -131,7 +148,10 @@ class Causes:
         return chain
 
     def _path(self, view: Step) -> tuple[Step, ...]:
-        """Return the causes that lead from a step's source to the reader; none if it read from the source."""
+        """Return the dependencies that lead from the source of `view` to the transaction that made its read.
+
+        Return an empty tuple if that transaction read directly from the source.
+        """
         reader = self._facts.columns.transaction_of(view.read)
         if any(read.writer == view.source for read in self._reads[reader]):
             return ()

@@ -1,4 +1,4 @@
-"""The small numbers that stand for things in arrays."""
+"""The integer codes for outcomes, micro-operations and kinds of dependencies, as stored in arrays."""
 
 from __future__ import annotations
 

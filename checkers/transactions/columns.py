@@ -33,22 +33,22 @@ class Plain(NamedTuple):
 
 @dataclass(frozen=True)
 class TransactionColumns:
-    """n transactions in order of invocation, of m micro-operations in all.
+    """Arrays that describe n transactions, in order of invocation, with m micro-operations in total.
 
-    Keys are numbered from 0; versions number the pairs of a key and a value that was written to it or read
-    from it, from 0 over all keys.
+    Keys are numbered from 0. A version is a pair of a key and a value that was written to it or read from it.
+    Versions are numbered from 0 across all keys.
 
-    status, process: (n,) OK, INFO or FAIL; a number a process
-    invoked, returned: (n,) positions in the history, unique over both and below `events`; invoked is -1
-        where the history has completions only, returned is NEVER of an INFO
+    status, process: (n,) OK, INFO or FAIL, and the number of the transaction's process
+    invoked, returned: (n,) positions in the history, all distinct and below `events`. invoked is -1 if the history has
+        only completions, and returned is NEVER for an INFO
     first:         (n + 1,) transaction t has the micro-operations first[t] to first[t + 1]
-    f, key:        (m,) READ or WRITE, and of which key
-    version:       (m,) what a WRITE wrote, or a register's READ returned; -1: the initial value
-    element_first: (m + 1,) and elements: what a list's READ returned, as versions
+    f, key:        (m,) READ or WRITE, and the key
+    version:       (m,) the version that a WRITE wrote, or that a register's READ returned; -1: the initial value
+    element_first: (m + 1,) offsets into `elements`, which has the versions that each READ of a list returned
     index, completed: (n,) Op.index of the invocation and of the completion; -1 where there is none
-    key_names, value_names: what the numbers stand for; empty: the numbers themselves
-    initials:      what each key's register holds before the first write; empty: nil
-    process_names: what the history calls each transaction's process; empty: its number
+    key_names, value_names: the original keys and values; if empty, the numbers themselves are used
+    initials:      the value of each key's register before the first write; if empty, nil
+    process_names: the history's name for each transaction's process; if empty, its number
     """
 
     kind: Kind

@@ -49,8 +49,11 @@ _INCLUDED = {rule: _included(rule) for rule in _WEAKER}
 
 
 class Model(NamedTuple):
-    """A rule, and the order that transactions must keep besides: 0 (none), PROCESS (that of each process'
-    transactions) or REALTIME (that of all transactions that do not overlap)."""
+    """A consistency model: an isolation level (`rule`), and an additional ordering constraint (`time`).
+
+    `time` is 0 for no constraint, PROCESS for the order of each process' transactions, or REALTIME for the real-time
+    order of all transactions.
+    """
 
     rule: str
     time: int = 0
@@ -163,7 +166,7 @@ def split_names(consistency: object) -> list[str]:
 
 
 def variant(cycle: str, time: int) -> str:
-    """Return the name of a cycle that needs this order of time, such as "G0-realtime"."""
+    """Return an anomaly's name with the suffix for `time` (0, PROCESS or REALTIME), such as "G0-realtime"."""
     return cycle + _VARIANTS[time][0]
 
 

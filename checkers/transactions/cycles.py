@@ -19,8 +19,10 @@ _SHAPES = (
 
 
 def worst_cycles(graph: Graph, stuck: Collection[int]) -> list[Cycle]:
-    """Return the shortest cycle of each of the worst shapes among these nodes. Real time, or the order of a
-    process' transactions, is used only where data close no cycle."""
+    """Return a short cycle for each of the most severe kinds of anomaly among the nodes in `stuck`.
+
+    Process and real-time dependencies are used only if the data dependencies alone form no cycle.
+    """
     for time in (0, PROCESS, PROCESS | REALTIME):
         found = []
         for shapes in _SHAPES:
@@ -32,7 +34,10 @@ def worst_cycles(graph: Graph, stuck: Collection[int]) -> list[Cycle]:
 
 
 def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -> Cycle | None:
-    """Return the shortest cycle of one `opening` step and `others`, or a short one where there are many."""
+    """Return the shortest cycle that starts with a dependency of type `opening` and continues with types `others`.
+
+    If there are too many candidates, return the shortest cycle found within the budget. Return None if none is found.
+    """
     allowed = opening | others
     core = _core(graph, stuck, allowed)
     starts = [
@@ -123,7 +128,7 @@ def _ends(cycle: Cycle) -> Iterator[Cycle]:
 
 
 def _steps(cycle: Cycle) -> Iterator[Step]:
-    """Yield the cycle's steps, and those that explain them."""
+    """Yield the dependencies of a cycle, and recursively the dependencies that justify them."""
     for step in cycle.steps:
         yield step
         yield from step.via

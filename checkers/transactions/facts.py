@@ -35,8 +35,12 @@ _LATER = 50
 
 
 class Read(NamedTuple):
-    """A read of what another transaction wrote: `writer`, or INITIAL. op: the micro-operation. updates:
-    whether the transaction wrote the key next."""
+    """A read of a version that another transaction wrote.
+
+    writer:  the transaction that wrote the version, or INITIAL
+    op:      the index of the read's micro-operation
+    updates: whether the reader's next micro-operation on this key is a write
+    """
 
     transaction: int
     key: int
@@ -47,16 +51,16 @@ class Read(NamedTuple):
 
 @dataclass
 class Facts:
-    """What the reads tell under a consistency model.
+    """The information that can be derived from a history's reads under a consistency model.
 
-    committed: transactions that happened: those acknowledged, and crashed ones of which a read saw something
+    committed: the acknowledged transactions, and the crashed ones whose writes a read saw
     writers:   key → the committed transactions that wrote it
-    reads:     key → reads of what other transactions wrote
-    orders:    key of a list → the transactions that wrote it, in order, as far as reads tell
-    unseen:    key of a list → the transactions that wrote it after all that any read saw
-    unclear:   micro-operation → the transactions that may have written what it read, where several may
+    reads:     key → the reads of versions that other transactions wrote
+    orders:    key of a list → the transactions that appended to it, in the order that reads show
+    unseen:    key of a list → the transactions that appended to it after the last element that any read saw
+    unclear:   micro-operation → the possible writers of the value that it read, if there are several
     unknown:   why the reads of a list cannot be judged; empty if they can
-    anomalies: what is wrong with single reads
+    anomalies: the anomalies that single reads show
     """
 
     columns: TransactionColumns
@@ -72,8 +76,10 @@ class Facts:
 
 
 def observe(columns: TransactionColumns, model: Model, chosen: Mapping[int, int] | None = None) -> Facts:
-    """Return what the transactions tell. `chosen` says who wrote what a micro-operation read, where several
-    transactions may have."""
+    """Analyze the transactions' reads and writes, and return the resulting Facts.
+
+    chosen: maps a read's micro-operation to the writer to assume, if several transactions wrote the value that it saw
+    """
     observer = _Lists if columns.kind == "list-append" else _Registers
     return observer(columns, model, chosen or {}).run()
 
@@ -119,7 +125,7 @@ class _Observer:
         """Derive the facts that depend on knowing all committed transactions."""
 
     def note(self, t: int, j: int, writer: int) -> None:
-        """Keep a read of what another transaction wrote."""
+        """Record that micro-operation `j` of transaction `t` read a version that `writer` wrote."""
         if self.dirty:
             return  # what was read may never have been committed
         if writer != INITIAL and self.status[writer] == INFO:
@@ -203,7 +209,7 @@ class _Registers(_Observer):
             self.note(t, j, writer)
 
     def _in_time(self, t: int, by: int) -> bool:
-        """Return whether `by` may have written before t read."""
+        """Return whether real time allows transaction `t` to have read a write of transaction `by`."""
         timed = self.facts.model.time == REALTIME and not self.dirty
         return not (timed and self.invoked[by] > self.returned[t])
 
@@ -307,7 +313,10 @@ class _Lists(_Observer):
         return self.f[i] == WRITE and self.key[i] == key
 
     def _disagree(self, t: int, j: int, text: str, other: int) -> None:
-        """Report a read of a list that cannot have grown that way."""
+        """Report a read whose list contradicts the order of appends that another transaction shows.
+
+        If the model allows dirty reads, make the result unknown instead.
+        """
         if self.dirty:
             self.facts.unknown = f"{read_in_words(self.c, j)}, {text}; uncommitted writes may explain it"
         else:
@@ -340,13 +349,13 @@ class _Lists(_Observer):
 
 
 def _within(some: Sequence[int], elements: Sequence[int]) -> bool:
-    """Return whether the elements hold `some`, in that order."""
+    """Return whether `some` is a subsequence of `elements`."""
     rest = iter(elements)
     return all(version in rest for version in some)
 
 
 def steps(facts: Facts) -> Iterator[Step]:
-    """Yield the steps that the reads tell, whatever order the other versions are in."""
+    """Yield the dependencies that follow from the reads, however the remaining versions are ordered."""
     for key, order in facts.orders.items():
         yield from (Step(a, b, WW, key) for a, b in pairwise(order))
         if order:
@@ -359,7 +368,7 @@ def steps(facts: Facts) -> Iterator[Step]:
 
 
 def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step]:
-    """Yield steps from reads to transactions that surely wrote a later version."""
+    """Yield the rw dependencies from each reader to transactions that certainly wrote a later version of the key."""
     order = facts.orders.get(key, [])
     after = dict(pairwise([INITIAL, *order]))
     updates: dict[int, list[int]] = defaultdict(list)
@@ -377,7 +386,7 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step
 
 
 def views(facts: Facts) -> Iterator[Step]:
-    """Yield the steps between writers that a model with atomic views implies.
+    """Yield the dependencies between writers that a model with atomic views implies.
 
     If a transaction saw a write of A, but read from B a key that A also wrote, then A comes before B. The target
     INITIAL means that the transaction read the initial value, and so missed A's write.

@@ -35,7 +35,7 @@ _WAYS, _GUESSES = 10_000, 10
 
 @dataclass
 class Outcome:
-    """The anomalies found; or else reasons why the history cannot be judged, or shows nothing."""
+    """The result of judging transactions: the anomalies found, or the reasons for an unknown or vacuous verdict."""
 
     found: list[Anomaly] = field(default_factory=list)
     unknown: list[str] = field(default_factory=list)
@@ -44,7 +44,7 @@ class Outcome:
 
 
 def dependency_graph(columns: TransactionColumns) -> tuple[Dependency, ...]:
-    """Return what the reads tell about the order of the transactions, real time left aside."""
+    """Return the dependencies between transactions that follow from the reads, without real-time dependencies."""
     return dependencies(columns, steps(observe(columns, model_of("serializable"))))
 
 
@@ -130,7 +130,10 @@ class _Judge:
         return needed <= limit
 
     def _judge(self, facts: Facts) -> list[Anomaly] | None:
-        """Return the anomalies; or None after recording in the outcome that there are none, or that it is unknown."""
+        """Search for an order that the model allows, and return the anomalies that rule one out.
+
+        If an order is found, or the search cannot decide, record that in `self.outcome` and return None.
+        """
         if facts.anomalies:
             return facts.anomalies
         if self.model.rule == "consistent-view":
@@ -188,7 +191,11 @@ class _Judge:
         return False
 
     def _concerned(self, cycle: Cycle) -> list[int]:
-        """Return the transactions on a cycle, those that saw two of them, and the causes through which they did."""
+        """Return the transactions to report for a cycle.
+
+        These are the transactions on the cycle, the readers that caused its VIEW dependencies, and the transactions on
+        the causal paths to those readers.
+        """
         readers = [self.columns.transaction_of(step.read) for step in cycle.steps if step.relation == VIEW]
         causes = [cause.source for step in cycle.steps for cause in step.via]
         return list(dict.fromkeys([*cycle.transactions(), *causes, *readers]))

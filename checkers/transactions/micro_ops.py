@@ -1,4 +1,4 @@
-"""From a history's lists of micro-operations to columns."""
+"""Converts the transactions of a history from lists of micro-operations to TransactionColumns."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def _pairs(history: History) -> Iterator[tuple[Op | None, Op | None]]:
 
 
 class _Table:
-    """Columns as they grow."""
+    """A builder that collects transactions one by one and produces TransactionColumns."""
 
     def __init__(self, kind: Kind, initial: Any) -> None:
         self.kind, self.write, self.initial = kind, _WRITES[kind], initial
@@ -84,8 +84,10 @@ class _Table:
         self.longest: list[tuple[list[Any], array[int]]] = []
 
     def _session(self, op: Op, *, timed_out: bool) -> int:
-        """Return the number of a transaction's session. A client that goes on after an info gets another process
-        of the same name, and stays in its session."""
+        """Return the number of a transaction's session.
+
+        A client that continues after an info gets a new process with the same name, but stays in the same session.
+        """
         if op.process not in self._sessions:
             self._sessions[op.process] = self._interrupted.pop(str(op.process), int(op.process))
         if timed_out:
@@ -167,7 +169,10 @@ class _Table:
         return -1
 
     def _read_list(self, key: int, value: list[Any]) -> None:
-        """Add the elements. Most reads continue, or are continued by, the longest so far."""
+        """Store the version numbers of the elements that a read of a list returned.
+
+        Most reads share a prefix with the longest read so far, so the numbers of that read are reused.
+        """
         names, ids = self.longest[key]
         common = min(len(names), len(value))
         if value[:common] != names[:common] or not {*map(type, value)} <= {int, str}:
@@ -236,7 +241,7 @@ def _atoms(parts: Any) -> list[Hashable]:
 
 
 def _atom(value: Any) -> Hashable:
-    """Return something equal exactly for equal JSON values: True is not 1, and 1.0 is not 1."""
+    """Return a hashable key that is equal only for equal JSON values. True, 1 and 1.0 get different keys."""
     if type(value) is int or type(value) is str:
         return value
     try:

@@ -1,4 +1,4 @@
-"""Steps from one transaction to another that must come later, kept in topological order as they are added."""
+"""The dependency graph of transactions, which keeps a topological order while dependencies are added."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ NO_LEVELS: frozenset[int] = frozenset()
 
 
 class Step(NamedTuple):
-    """Transaction `source` comes before `target`.
+    """A dependency: transaction `source` must come before transaction `target`.
 
     relation: WW, WR, RW, PROCESS, REALTIME or VIEW (checkers.transactions.codes)
-    key:      the key concerned; read: the micro-operation that read it; -1 where there is none
-    since:    why the versions are in that order where no read tells: each other order, with the cycle that
-              it would close
-    levels:   the decisions of the search that the step rests on
-    via:      of a VIEW, the causes that lead from `source` to the reader, unless it read from `source` itself
+    key:      the key concerned, or -1
+    read:     the micro-operation that read the key, or -1
+    since:    the proof of a version order that no read shows: each alternative, with the cycle that it would create
+    levels:   the decisions of the search that this dependency relies on
+    via:      for VIEW, the causal path from `source` to the reader; empty if the reader read directly from `source`
     """
 
     source: int
@@ -32,8 +32,10 @@ class Step(NamedTuple):
 
 
 class Cycle(NamedTuple):
-    """Steps that lead back to where they began. Or `cases`: alternatives of which one must hold, each with
-    the cycle that it closes."""
+    """A cycle of dependencies, or a proof by cases that there must be one.
+
+    cases: alternative dependencies of which one must hold, each with the cycle that it would create
+    """
 
     steps: tuple[Step, ...]
     levels: frozenset[int] = NO_LEVELS
@@ -46,10 +48,10 @@ class Cycle(NamedTuple):
 
 
 class Graph:
-    """A graph whose nodes have places in a topological order (Pearce and Kelly, 2006).
+    """A directed graph that maintains a topological order of its nodes (Pearce and Kelly, 2006).
 
-    Transaction t is the nodes t * width to t * width + width - 1. Nodes from transactions * width on stand
-    for moments. A link without a step costs no length.
+    Transaction t is represented by the nodes t * width to t * width + width - 1. The nodes from transactions * width on
+    represent points in real time. An edge without a Step does not count toward the length of a path.
     """
 
     def __init__(self, transactions: int, width: int, moments: int) -> None:
@@ -74,8 +76,10 @@ class Graph:
             self.into[b].pop()
 
     def sort(self, hint: Sequence[int]) -> list[int]:
-        """Give every node a place, those with small hints first where there is a choice. Return the nodes
-        that got none: those on cycles, and those behind them."""
+        """Sort the nodes topologically, preferring those with a small `hint` where there is a choice.
+
+        Return the nodes that cannot be sorted: those on a cycle, and those reachable from a cycle.
+        """
         waits = [len(before) for before in self.into]
         ready = [(hint[node], node) for node, count in enumerate(waits) if not count]
         heapq.heapify(ready)
@@ -92,7 +96,7 @@ class Graph:
         return [node for node, place in enumerate(self.place) if place < 0] if placed < len(waits) else []
 
     def add(self, a: int, b: int, step: Step) -> None:
-        """Add a link that closes no cycle, and put the nodes between the two in order again."""
+        """Add an edge from `a` to `b`, which must not create a cycle, and restore the topological order."""
         place = self.place
         if place[a] > place[b]:
             low, high = place[b], place[a]

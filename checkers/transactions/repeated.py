@@ -1,8 +1,8 @@
-"""The search for a serial order of transactions that write the same values again and again.
+"""The search for a serial order of transactions whose written values are not unique.
 
-Who wrote what was read need not be known for this: the store is one object, and each transaction an operation on it.
-A serial order that respects real time satisfies every consistency model. That there is none shows that the history
-is not strict-serializable.
+This search need not know which write each read saw. It treats the store as one object, and each transaction as one
+operation on it. A serial order that respects real time satisfies every consistency model. If no such order exists, the
+history is not strict-serializable.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from crosswind.checkers.transactions.columns import TransactionColumns
 
 
 def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
-    """Decide whether there is a serial order that respects real time. Its `order` has transactions."""
+    """Decide whether a serial order respects real time. The decision's `order` lists transaction numbers."""
     lists = c.kind == "list-append"
     operations = [_operation(c, t, lists) for t, status in enumerate(c.plain.status) if status != FAIL]
     operations = [op for op in operations if op.f != "read" or not op.crashed]

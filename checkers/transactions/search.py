@@ -1,9 +1,9 @@
 """The search for an order of transactions that a consistency model allows.
 
-What reads tell becomes steps of a graph. Where they leave an order open, the search looks at an order that
-respects all steps. If that breaks the model somewhere, one of a few further steps must hold. A step that
-would close a cycle cannot; if two or more are left, the search tries one after another. A failure leads
-back to the newest decision that had a part in it (Prosser, 1993).
+The dependencies that follow from the reads form a graph. If they leave the order open, the search examines one
+topological order of the graph. If that order violates the model, one of a few additional dependencies must hold.
+Those that would create a cycle are ruled out. If several remain, the search tries them one after another.
+After a failure, it jumps back to the latest decision that contributed to the failure (Prosser, 1993).
 """
 
 from __future__ import annotations
@@ -32,11 +32,11 @@ _READS = 20_000
 
 
 class Clash(NamedTuple):
-    """A place where an order breaks the model: one of the alternatives must hold.
+    """A violation of the model in the current order. To avoid it, one of the `alternatives` must hold.
 
-    shown:  the forbidden cycle, if it is more than the last alternative and a path back; each step with the
-            number of the alternative that would undo it, or -1
-    levels: the decisions that the cycle rests on
+    shown:  the forbidden cycle, unless it is just the last alternative and a path back. Each dependency comes with the
+            index of the alternative that would remove it, or -1
+    levels: the decisions of the search that the cycle relies on
     """
 
     alternatives: Alternatives
@@ -79,7 +79,10 @@ class Search:
         return t * self.width + self.width - 1
 
     def ends(self, step: Step) -> tuple[int, int]:
-        """Return the two nodes that a step links. A transaction reads at its start and writes at its commit."""
+        """Return the two graph nodes that a dependency connects.
+
+        A transaction reads at its start node and writes at its commit node.
+        """
         if step.relation == RW:
             return self.start(step.source), self.commit(step.target)
         return self.commit(step.source), self.start(step.target)
@@ -119,7 +122,7 @@ class Search:
         return moments
 
     def sessions(self) -> Iterator[Step]:
-        """Yield the steps that keep each process' transactions in order, unless real time already implies them."""
+        """Yield the dependencies that keep each process' transactions in order, unless real time implies them."""
         facts = self.facts
         time = facts.model.time
         if time != PROCESS and not (time == REALTIME and min(self.invoked, default=0) < 0):
@@ -136,7 +139,10 @@ class Search:
         return self.invoked[t] if self.invoked[t] >= 0 else self.returned[t]
 
     def _hints(self) -> list[int]:
-        """Estimate when each node took effect: in the middle of its transaction, as twice a position in the history."""
+        """Estimate when each graph node took effect, assuming the middle of its transaction.
+
+        The estimates are positions in the history, doubled so that they stay integers.
+        """
         hints = [0] * len(self.graph.out)
         for t in self.facts.committed:
             began, ended = self._began(t), self.returned[t]
@@ -148,8 +154,10 @@ class Search:
     # The search.
 
     def run(self) -> list[Cycle] | None:
-        """Return no cycle once there is an order, else cycles that show why there is none; None if the time
-        ran out."""
+        """Search for an order that the model allows.
+
+        Return [] if one is found, the cycles that prove that none exists, or None if time runs out.
+        """
         if self.missed_write is not None:
             return [Cycle((self.missed_write,))]
         if stuck := self.graph.sort(self.hints):
@@ -170,7 +178,10 @@ class Search:
         return []
 
     def require(self, more: Iterable[Step]) -> list[Cycle]:
-        """Add steps that surely hold, after a run without decisions. Return the cycles that they close."""
+        """Add dependencies that certainly hold, and return the cycles that they create.
+
+        Call this only after a `run` that did not have to choose between alternatives.
+        """
         linked = set()
         for step in more:
             if step.target == INITIAL:
@@ -189,7 +200,10 @@ class Search:
         return [(t, committed) for _, t, committed in sorted(events)]
 
     def _resolve(self, clash: Clash, refuted: dict[int, Cycle]) -> Cycle | None:
-        """Add one of the alternatives that close no cycle. If none is left, return the cycle that shows why."""
+        """Add one of the clash's alternative dependencies that creates no cycle, and return None.
+
+        If every alternative creates a cycle, return a Cycle that proves it.
+        """
         left = []
         for number, step in enumerate(clash.alternatives):
             if number not in refuted:
@@ -218,7 +232,7 @@ class Search:
         return self.hints[a] - self.hints[b]
 
     def _failure(self, clash: Clash, refuted: dict[int, Cycle], levels: frozenset[int]) -> Cycle:
-        """Return the cycle that is there whichever alternative holds."""
+        """Combine the cycles of all refuted alternatives into one Cycle, which proves that none of them can hold."""
         cases = [(clash.alternatives[number], refuted[number]) for number in sorted(refuted)]
         if clash.shown:
             told = (
@@ -232,7 +246,7 @@ class Search:
         return Cycle((last._replace(since=tuple(cases[:-1])), *cycle.steps[1:]), levels)
 
     def _shortest(self, cycle: Cycle) -> list[Cycle]:
-        """Return the cycle, or shorter ones among all steps that surely hold."""
+        """Return shorter cycles than `cycle` if the certain dependencies contain any; otherwise return [cycle]."""
         reads = sum(map(len, self.facts.reads.values()))
         if len(cycle.steps) == 2 or reads > _READS or not self.facts.model.includes("snapshot-isolation"):
             return [cycle]
@@ -245,7 +259,7 @@ class Search:
         return shorter if any(len(each.steps) < len(cycle.steps) for each in shorter) else [cycle]
 
     def _missed(self) -> Iterator[Step]:
-        """Yield the steps from reads to the next write, where that surely came after what was read."""
+        """Yield an rw dependency from each read to the key's next writer, if that write is certainly the later one."""
         for key in self.facts.writers:
             after = dict(pairwise([INITIAL, *self.in_order(key)]))
             for read in self.facts.reads[key]:
@@ -297,7 +311,10 @@ class Search:
         return None
 
     def _missed_in_view(self) -> Clash | None:
-        """Return a read that misses a write, although later steps lead from that write to the reader."""
+        """Find a read that misses a write although a path of dependencies leads from the writer to the reader.
+
+        Return the Clash for that read, or None if there is no such read.
+        """
         place = self.graph.place
         orders = {key: self.in_order(key) for key in self.facts.writers}
         following: dict[int, list[tuple[int, Step]]] = {}
@@ -330,13 +347,19 @@ def _levels(path: tuple[Step, ...]) -> frozenset[int]:
 
 
 def _earlier(read: Read, later: int) -> Alternatives:
-    """Return the step that would let `later` write before what was read, if anything was written before."""
+    """Return the ww dependency that orders the write of `later` before the version that `read` saw.
+
+    The result is a tuple, which is empty if the read saw the initial value.
+    """
     return () if read.writer == INITIAL else (Step(later, read.writer, WW, read.key),)
 
 
 def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
-    """Return the alternatives to a cycle with one missed write: another order of the versions, of the key
-    that was read or of one on the path that no step of the graph puts in order."""
+    """Return the Clash for a cycle with one rw dependency, listing the ways to break the cycle.
+
+    Each alternative reverses the order of two versions. They belong to the key that was read, or to a key on `path`
+    whose version order the graph does not fix yet.
+    """
     alternatives = list(_earlier(read, later))
     shown = [(Step(read.transaction, later, RW, read.key, read.op), 0 if alternatives else -1)]
     for step in path:

@@ -1,7 +1,6 @@
-"""A fast way to a yes for many list-append transactions: a serial order that respects real time.
+"""A fast check for long list-append histories, which looks for a serial order that respects real time.
 
-Such an order satisfies every consistency model. Where none is found this way, checkers.transactions.search
-decides.
+Such an order satisfies every consistency model. If this check finds none, checkers.transactions.search decides.
 """
 
 from __future__ import annotations
@@ -37,8 +36,12 @@ def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
 
 
 def _lengths(c: TransactionColumns, of_op: Longs) -> tuple[Longs, Longs, Longs]:
-    """Return the length of the list that each read saw, or to which each append was made (-1: after all
-    reads); the length of each list's longest read; and each element's position there, or -1."""
+    """Return three arrays that describe the lengths of the lists.
+
+    1. For each micro-operation, the length of the list that it read or appended to; -1 for an append that no read saw.
+    2. For each key, the length of its longest read.
+    3. For each element, its position in the longest read of its list, or -1.
+    """
     length = np.diff(c.element_first)
     reads = np.flatnonzero((c.f == READ) & (c.status[of_op] == OK))
     reads = reads[np.lexsort((length[reads], c.key[reads]))]

@@ -124,8 +124,11 @@ def replay_lists(
     elements: Array,
     keys: int,
 ) -> bool:
-    """Run the transactions in this order on empty lists. Return whether every acknowledged one is there once,
-    none comes after one that was invoked when it had returned, and each read sees its list as it is then."""
+    """Replay the transactions in `order`, starting from empty lists, and return whether the order is valid.
+
+    It is valid if it has each acknowledged transaction exactly once, respects real time, and gives each read the
+    result that the history recorded.
+    """
     acknowledged = status == OK
     order, status, invoked, returned, first = _views(order, status, invoked, returned, first)
     f, key, version, element_first, elements = _views(f, key, version, element_first, elements)

@@ -29,16 +29,20 @@ _COMMON_NAMES = {
 
 
 class Strongest(NamedTuple):
-    """Models that hold, none of which implies another. complete: whether all stronger ones are refuted."""
+    """The strongest consistency models that a history satisfies. None of them implies another.
+
+    complete: whether all stronger models were shown to be violated
+    """
 
     models: list[str]
     complete: bool
 
 
 def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits) -> Strongest:
-    """Judge the models that the known kinds of anomalies allow, strongest first.
+    """Return the strongest consistency models that the history satisfies. Each is proven by a verified order.
 
-    A checker stops at its first anomalies, so they cannot tell what holds. Each model returned has a verified order.
+    Models that the `known` kinds of anomalies rule out are skipped. The others are checked, strongest first. They need
+    their own check because a checker stops at its first anomalies, so the history may have more.
     """
     found = {kind for kind in known if kind in ANOMALIES}
     names = [name for name in MODELS if name not in _SYNONYMS]

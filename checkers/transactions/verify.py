@@ -13,7 +13,7 @@ from crosswind.checkers.transactions.words import named, read_in_words
 
 
 class WrongOrderError(Exception):
-    """An order that does not explain the history; one line that says where."""
+    """Raised if an order of transactions does not explain the history. The one-line message says where it fails."""
 
 
 def verify(
@@ -39,7 +39,10 @@ def verify(
 
 
 def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, bool]]) -> None:
-    """Check that no transaction starts before one commits that had returned when it was invoked."""
+    """Check that the order respects the order of each process, and also real time if `time` is REALTIME.
+
+    If A returned before B was invoked, A must commit before B starts.
+    """
     latest: dict[int | None, int] = defaultdict(lambda: -1)
     for t, committed in order:
         process, invoked, returned = c.plain.process[t], c.plain.invoked[t], c.plain.returned[t]
@@ -152,7 +155,11 @@ class _Versions:
     def _check_session(
         self, session: Sequence[int], previous: Mapping[int, list[int]], reads: Mapping[int, Sequence[_Read]]
     ) -> None:
-        """Walk the causal past, which only grows within a process, back to the first write that it missed."""
+        """Check that no read of one session misses a write in its causal past.
+
+        The causal past only grows within a session, so each transaction in it is visited once. The traversal goes no
+        further back than the earliest write that one of the session's reads missed.
+        """
         c = self.c
         missed = (w for t in session for r in reads[t] for w in self.writers[r.key][r.seen : r.seen + 1])
         first = min(map(self.place.__getitem__, missed), default=len(self.place))
@@ -197,7 +204,7 @@ class _Versions:
                 yield _Read(j, key, seen)
 
     def _seen(self, j: int, key: int, own: list[int]) -> int | None:
-        """Return how many writers of the key a read saw; None if no order of these explains it."""
+        """Return how many of the key's writers the read `j` saw; None if the version order cannot explain it."""
         c, dirty = self.c, not self.model.includes("read-committed")
         if c.kind == "list-append":
             elements = c.read(j)
@@ -216,7 +223,7 @@ class _Versions:
         return 0 if writer == INITIAL else self.number[key, writer] + 1
 
     def _check_view(self, t: int, read: _Read, reads: Collection[_Read]) -> None:
-        """Check what a read may have missed."""
+        """Raise WrongOrderError if `read` missed a write that the model requires transaction `t` to see."""
         c, model, writers = self.c, self.model, self.writers[read.key]
         missed = next(iter(writers[read.seen : read.seen + 1]), t)
         following = (
@@ -238,7 +245,7 @@ class _Versions:
             raise WrongOrderError(f"{named(c, t)} missed a write that came before what it saw")
 
     def _follows(self, t: int, missed: int) -> bool:
-        """Return whether writes, and reads of what was written, lead from the missed transaction to t."""
+        """Return whether a path of ww and wr dependencies leads from the transaction `missed` to transaction `t`."""
         first = self.place[missed]
         reached, waiting = {t}, [t]
         while waiting and missed not in reached:

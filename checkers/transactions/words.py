@@ -1,4 +1,4 @@
-"""Transactions, and the order between them, in words."""
+"""Describes transactions, their dependencies and cycles for messages."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def _key(c: TransactionColumns, key: int) -> str:
 
 
 def listed_values(c: TransactionColumns, versions: Sequence[int]) -> str:
-    """Return a list's elements, such as "[1 2]"; of a long list those at either end."""
+    """Format a list's elements, such as "[1 2]". For a long list, show only the first and last elements."""
     if len(versions) <= 2 * _ENDS + 1:
         return f"[{_elements(c, versions)}]"
     start, end = _elements(c, versions[:_ENDS]), _elements(c, versions[-_ENDS:])
@@ -70,7 +70,7 @@ def _write(c: TransactionColumns, transaction: int, key: int) -> str:
 
 
 def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -> str:
-    """Return why a step's source, called `a`, comes before its target, called `b`."""
+    """Explain why a dependency's source comes before its target. `a` and `b` are the names to use for the two."""
     source, target, relation, key, read, *_ = step
     a, b = a or named(c, source), b or named(c, target)
     if relation == PROCESS:
@@ -88,7 +88,7 @@ def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -
 
 
 def _seen(c: TransactionColumns, view: Step, source: str) -> str:
-    """Return why a reader must have seen the write of a step's source."""
+    """Explain why a reader must have seen the write of the source of the dependency `view`."""
     write = _write(c, view.source, view.key)
     if not view.via:
         return f"it also read from {source}, which {write}"
@@ -99,7 +99,10 @@ def _seen(c: TransactionColumns, view: Step, source: str) -> str:
 
 
 def _because(c: TransactionColumns, step: Step) -> str:
-    """Return why no other order of the versions is possible, in brackets, where no read tells."""
+    """Explain, in parentheses, why a dependency's version order is the only possible one.
+
+    Return "" if no explanation is needed, as when a read shows the order directly.
+    """
     reasons = [
         step_in_words(c, each._replace(since=()))
         for alternative, cycle in step.since
@@ -139,7 +142,7 @@ def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
 
 
 def dependencies(c: TransactionColumns, steps: Iterable[Step]) -> tuple[Dependency, ...]:
-    """Return the steps as dependencies between operations, without those to what was there in the beginning."""
+    """Convert Steps to Dependency objects between operations. Skip those that involve the initial state."""
     return tuple(
         Dependency(
             op_of(c, step.source),

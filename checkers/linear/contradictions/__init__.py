@@ -1,1 +1,1 @@
-"""Contradictions that can be told in a sentence or two, by kind of object."""
+"""Short explanations of linearizability violations, with one module for each kind of object."""

@@ -33,7 +33,7 @@ def _elements(read: Operation) -> tuple[Any, ...]:
 
 
 def _repeated(element: Any, elements: tuple[Any, ...]) -> str:
-    """Say how often and where a list has an element, since the list itself may be shortened."""
+    """Describe how often and where an element occurs in a list, because a message may show only part of the list."""
     first, second, *more = (at for at, it in enumerate(elements, 1) if it == element)
     often = f"in {2 + len(more)} places, first" if more else "twice,"
     return f"element {said(element)} {often} at positions {first} and {second}"
@@ -72,7 +72,10 @@ def _lost(scene: Scene, read: Operation) -> Iterator[Told]:
 
 
 def _misplaced(read: Operation, appends: dict[Any, list[Operation]]) -> Iterator[Told]:
-    """Yield a contradiction where a read shows elements, each appended once, against the order of their appends."""
+    """Yield a contradiction if a read shows elements in an order that contradicts the real-time order of appends.
+
+    Only elements that were appended exactly once are compared.
+    """
     single = [appends[e][0] for e in _elements(read) if len(appends.get(e, ())) == 1]
     latest = list(accumulate(single, _later))
     for (earlier, _), op in zip(pairwise(latest), single[1:], strict=True):
@@ -136,7 +139,7 @@ def sets(scene: Scene) -> Iterator[Told]:
 
 
 class _Look:
-    """What a read of a set, or of one element, saw."""
+    """The result of a `read` or a `contains` operation on a set."""
 
     def __init__(self, op: Operation) -> None:
         self.op = op

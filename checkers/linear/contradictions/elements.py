@@ -1,6 +1,6 @@
-"""Queues and stacks: what was taken cannot have been there, or cannot have been next.
+"""Explains dequeues and pops that returned an element which was not in the container, or was not next.
 
-Every condition is checked against all operations of the object, not only those of the core.
+Every condition is checked against all operations of the object, not only those of the counterexample.
 """
 
 from __future__ import annotations
@@ -63,7 +63,10 @@ class _Container:
         ]
 
     def still_there(self, element: Any, rank: int) -> str:
-        """Say why an element that was put in once cannot have been taken before the rank; "" if it may have been."""
+        """Explain why an element that was inserted once cannot have been removed before `rank`.
+
+        Return "" if it may have been removed by then.
+        """
         takers = self.takers.get(element, [])
         if takers:
             first = takers[0]

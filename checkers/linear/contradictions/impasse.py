@@ -1,5 +1,7 @@
-"""Explains a contradiction for any object: the operation that no order gets past, and the possible states
-at that time."""
+"""Explains a violation for any model: names the first operation that cannot be linearized.
+
+The explanation also lists the states that the object may have been in at that time.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +21,9 @@ KIND = "not-linearizable"
 
 @dataclass(frozen=True)
 class Impasse:
-    """The point that no order of the operations gets past.
+    """The point in a history at which every attempt to linearize the operations fails.
 
-    blocked: the first operation to return that no order explains
+    blocked: the first operation, in order of return, that cannot be linearized
     states:  all states that the object may have been in when that operation had to take effect
     """
 
@@ -30,7 +32,10 @@ class Impasse:
 
 
 def told(scene: Scene, operations: Sequence[Operation]) -> Told:
-    """Explain a contradiction by its impasse. `operations` is the whole core, in order of invocation."""
+    """Explain a violation by naming the first operation that cannot be linearized.
+
+    operations: the whole counterexample, in order of invocation
+    """
     impasse = find(scene.model, operations)
     if impasse is None:
         return Told(
@@ -62,7 +67,9 @@ def _state(model: Model, state: Any) -> str:
 
 
 def find(model: Model, operations: Sequence[Operation]) -> Impasse | None:
-    """Return the impasse of the operations; None if they have a valid order, or too many orders to try.
+    """Return the first operation that cannot be linearized, with the states that were possible at that time.
+
+    Return None if the operations are linearizable, or if there are too many orders to try.
 
     This is a breadth-first search with just-in-time linearization (Lowe, "Testing for linearizability", 2017).
     At each return it keeps all configurations in which the returning operation has taken effect.

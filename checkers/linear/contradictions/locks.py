@@ -111,8 +111,7 @@ def _two_holders(one: Operation, two: Operation, held_until: Callable[[Operation
 
 
 def _held_until(scene: Scene) -> Callable[[Operation], int]:
-    """Return a function from an acquire to the rank before which its process cannot have given up the
-    lock."""
+    """Return a function that maps an acquire to the earliest rank at which its process may have released the lock."""
     releases: defaultdict[int, list[Operation]] = defaultdict(list)
     for op in scene.operations:
         if op.f == "release":

@@ -1,6 +1,6 @@
-"""Counters: a number that no choice of the additions that were under way adds up to.
+"""Explains counter values that no combination of the completed and concurrent additions can produce.
 
-Every condition is checked against all operations of the object, not only those of the core.
+Every condition is checked against all operations of the object, not only those of the counterexample.
 """
 
 from __future__ import annotations

@@ -85,7 +85,7 @@ class Values:
         return None if self._one_nothing and value == "" else value
 
     def ambiguous(self, value: Any) -> bool:
-        """Return whether the value may stand for another one, too."""
+        """Return whether the value is nil on a kv key, where nil may also stand for the empty string."""
         return self._one_nothing and value is None
 
     def changes(self, op: Operation) -> bool:
@@ -123,7 +123,7 @@ class Values:
         return not any(before(op, seer) for op in self._acknowledged)
 
     def once(self, value: Any) -> bool:
-        """Return whether the register can have come to the value only once."""
+        """Return whether the value has exactly one origin: a single write, or else the register's initial state."""
         return not self.put_together(value) and len(self.makers.get(value, ())) == (
             0 if value == self.initial else 1
         )

@@ -1,4 +1,4 @@
-"""Puts operations into words."""
+"""Describes operations and values in the messages that explain a linearizability violation."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class Scene:
         return cls(model, operations, core[-FEW:])
 
     def returned(self, *functions: str) -> list[Operation]:
-        """Return the core's operations with these names that returned."""
+        """Return the completed operations of the counterexample whose name is one of `functions`."""
         return [op for op in self.core if op.f in functions and not op.crashed]
 
 
@@ -53,7 +53,7 @@ def before(one: Operation, other: Operation) -> bool:
 
 
 def said(value: Any) -> str:
-    """Return a value as a reader would write it, shortened if it is long."""
+    """Format a value for a message, and shorten it if it is long."""
     if isinstance(value, tuple):
         return f"[{_elements(value)}]"
     if isinstance(value, frozenset):
