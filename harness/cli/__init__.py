@@ -1,4 +1,7 @@
-"""The `crosswind` command. It imports the rest of Crosswind late, so that an import that fails gets one line too."""
+"""The `crosswind` command.
+
+It imports the rest of Crosswind late, so that a failed import is also reported as a one-line error.
+"""
 
 from __future__ import annotations
 

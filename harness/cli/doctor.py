@@ -93,7 +93,10 @@ def run(options: argparse.Namespace) -> int:
 
 
 async def _visit(fleet: Fleet, required: list[str], problems: list[str]) -> None:
-    """Print what each machine allows. Append to `problems` what prevents every run, or is required but missing."""
+    """Connect to each remote machine, and print which features it supports.
+
+    Append to `problems` each reason that prevents all runs, and each required feature that is missing.
+    """
 
     def say(name: str, purpose: str, why: str, *, matters: bool = True) -> None:
         print(visible(f"{name:<11} {'no  ' if why else 'yes '} {purpose}{why and ': '}{why}"), flush=True)

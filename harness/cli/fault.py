@@ -102,7 +102,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Have another process inject the fault. That process heals it when this one ends, for whatever reason."""
+    """Inject the fault from a child process, which heals it even if this process is killed. Return the exit code."""
     asked = json.dumps(asdict(_asked(options)))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     guardian = subprocess.Popen(

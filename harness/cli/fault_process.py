@@ -28,7 +28,10 @@ ENDS = {"kill": "killed", "stop": "stopped"}
 
 
 class Fault:
-    """One fault of a cluster that has started. The nemeses' own parts carry it out and judge the evidence."""
+    """One fault in containers or processes that already run.
+
+    It uses the code of the nemeses to inject the fault and to check its effect.
+    """
 
     def __init__(self, asked: Asked, cluster: NamedContainers | NamedProcesses) -> None:
         self._asked, self._cluster = asked, cluster
@@ -101,7 +104,7 @@ async def carry_out(asked: Asked, over: asyncio.StreamReader) -> int:
 
 
 def say(evidence: Evidence, known: Facts) -> None:
-    """Print evidence, and those of its facts that are new."""
+    """Print the summary of a fault's evidence, and the facts that differ from those in `known`."""
     tell(("" if evidence.took_effect else "no effect: ") + evidence.summary)
     for group, facts in evidence.facts.items():
         for name, fact in facts.items() if known.get(group) != facts else ():

@@ -170,7 +170,10 @@ def _hunt(flags: argparse.Namespace) -> int:
 
 
 def _drive(hunt: Hunt, executor: Executor, at_a_time: int) -> bool:
-    """Return False if the hunt ended early. Signals act between results, so that none is half saved."""
+    """Run the hunt, and return False if it ended early.
+
+    SIGINT and SIGTERM take effect only between results, so that no result is saved partly.
+    """
     before = {it: signal.signal(it, lambda *_: hunt.interrupt()) for it in (signal.SIGINT, signal.SIGTERM)}
     try:
         drive(hunt, carry_out, executor, at_a_time)
@@ -214,7 +217,7 @@ def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
 
 
 def _word(word: str) -> str:
-    """Make a file's path relative, so that it also holds in a worker's copy of the files."""
+    """Make the path in a "FILE:NAME" argument relative, so that it also works in a worker's copy of the files."""
     file, colon, name = word.partition(":")
     return f"{os.path.relpath(file)}{colon}{name}" if is_own(word) else word
 

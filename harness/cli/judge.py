@@ -90,7 +90,10 @@ def _judge_run(path: Path, options: argparse.Namespace) -> int:
 
 
 def _run_options(models: Sequence[str | None], options: argparse.Namespace) -> dict[str, Any]:
-    """Return the options for the first of a run's models that takes them all. Raises OptionError if none does."""
+    """Return the judging options for the first of a run's models that accepts all the given flags.
+
+    Raises OptionError if no model does.
+    """
     for model in models[:-1]:
         with suppress(OptionError):
             return _options_of(model, options)
@@ -98,7 +101,7 @@ def _run_options(models: Sequence[str | None], options: argparse.Namespace) -> d
 
 
 def _options_of(model: str | None, options: argparse.Namespace) -> dict[str, Any]:
-    """Return the options for the model of a run's workload. Raises OptionError for one without effect."""
+    """Convert the flags to judging options for a model. Raises OptionError for a flag that would have no effect."""
     unused = {"input": "--input", "order": "--order"}
     if not model:
         unused |= OPTIONS | {"budget": "--time-limit/--budget"}

@@ -1,4 +1,4 @@
-"""`crosswind run`: the plugin's runs, without pytest's other flags and the project's own tests."""
+"""`crosswind run`: starts runs through the pytest plugin, without pytest's other flags or the project's tests."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> NoReturn:
-    """Replace this process by pytest, which warns of a plugin that was imported before it. Raises OptionError."""
+    """Replace this process with pytest. Raises OptionError.
+
+    A fresh interpreter is needed, since pytest warns about a plugin that was imported before pytest started.
+    """
     if options.others and not options.others[0].startswith("-"):
         raise OptionError(
             f"{options.others[0]}: expected a flag; name a system with --system=FILE.py, and run tests with pytest"

@@ -84,7 +84,7 @@ def print_paragraph(cells: dict[str, str], *, has_faults: bool) -> None:
 
 
 def describe(word: str) -> list[str]:
-    """Return a system's cells of COLUMNS. Raises PlanError if there is no such system."""
+    """Return a system's table row, with one cell for each of COLUMNS. Raises PlanError for an unknown system."""
     of = subject(word)
     requires = of.description.requires
     install = ", ".join(f"`{how}`" for how in dict.fromkeys(requires.values()))
@@ -106,7 +106,10 @@ def _with_version(name: str) -> str:
 
 
 def version(name: str) -> str:
-    """Return the version of a program, a Python package or a file that has it in its path or beside it."""
+    """Return the version of a program, a Python package or a file.
+
+    A file's version is taken from its path, or from the names of the files next to it.
+    """
     # A script may take any argument as a reason to start a server, so only programs of the PATH and binaries run.
     if shutil.which(name) and ("/" not in name or not _is_script(name)):
         done = subprocess.run([name, "--version"], capture_output=True, text=True, timeout=20, check=False)
@@ -126,7 +129,10 @@ def _is_script(path: str) -> bool:
 
 
 def measure(word: str) -> list[str]:
-    """Return a system's cells of MEASURED, or dashes if it cannot run here."""
+    """Measure a system's start time and throughput, and return one table cell for each of MEASURED.
+
+    The cells are dashes if the system cannot run on this machine.
+    """
     try:
         plan = Plan(
             subject(word).workloads[0],

@@ -276,7 +276,7 @@ def _announce(result: Exploration, said: str) -> Exploration:
 
 
 def _command(hide: Callable[[str], str], seed: int | None) -> str:
-    """Return the shell command that explores again. seed: if the trials depend on it"""
+    """Return the shell command that repeats the exploration. seed: None if the trials do not depend on the seed"""
     if "test" not in SESSION:
         return hide(shlex.join(sys.orig_argv))
     options = {"network": SESSION.get("network") or None, "seed": seed}

@@ -54,7 +54,7 @@ def local_system(system: Any) -> Any:
 
 
 def print_services(system: Any) -> None:
-    """Print what the services of a system's Compose file are taken for, if it has one. Raises ClusterError."""
+    """Print how each service of the system's Compose file was classified, if there is a file. Raises ClusterError."""
     if Description.of(system).way == "compose":
         print("the Compose file (correct this under `services`):", *read_stack(system).lines(), sep="\n  ")
 

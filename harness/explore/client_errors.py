@@ -26,10 +26,12 @@ _STATUS_CHECK = re.compile(r"assert (?!.* (and|or|if) ).*\.(status|status_code|o
 
 
 def reached_client(point: Point, given: str, error: Exception, messages: Sequence[Message]) -> bool:
-    """Tell whether the error is the injected one. given: the name of the passing error, if the fault gave one
+    """Tell whether a scenario's error is only the injected fault, as the scenario's own client saw it.
 
-    It is only if the fault hit the scenario's client, or a role that the client called, or restarted a server.
-    A timeout counts only if a reply was withheld: otherwise the scenario has waited in vain for lost work.
+    That requires a fault that hit the client, hit a role that the client called, or restarted a server.
+    A timeout counts only if the fault withheld a reply. Otherwise the scenario timed out waiting for lost work.
+
+    given: the name of the transient error that the fault returned, if any
     """
     if given and point.source == CLIENT and _is_passing_error(given, error, messages):
         return True

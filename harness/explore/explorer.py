@@ -124,9 +124,10 @@ class Explorer:
         return self._later.plan(selection, self._result)
 
     def _pairs(self, selection: Selection) -> Iterator[Point]:
-        """Yield the second faults at what a recovery has added, and then those at all other exchanges.
+        """Yield pairs of faults, each with a second fault during the recovery from the first.
 
-        A usual name proves nothing: the write that cancels an order may have the name of the one that confirms it.
+        Exchanges that occur only in the recovery come first. All other exchanges follow, because a familiar name may
+        hide new work: the write that cancels an order may have the same name as the write that confirms it.
         """
         added = {first: [*added_by_recovery(self._usual, run)] for first, run in self._passed.items()}
         others = {}
@@ -172,7 +173,10 @@ class Explorer:
                 self._try(waiting.popleft())
 
     def _try(self, point: Point, made: Attempt | None = None) -> None:
-        """Try a fault, unless a job has. If it fails, or misses an exchange that it should meet, try it again."""
+        """Run the trial for one fault, and record its result. made: the first attempt, if a worker process made it
+
+        The trial is repeated if it fails, or if the exchange that it aims at was expected but did not occur.
+        """
         self._progress.doing(str(point))
         if point.exchange in self._absent and not (made and made.trial.hit):
             self._result.record(trial := Trial(point, Outcome.NOT_HIT))
@@ -188,7 +192,7 @@ class Explorer:
         self._record(point, made)
 
     def _confirm(self, point: Point, first: Attempt) -> Attempt:
-        """Repeat a failure on a fresh cluster. Return the attempt that stands for the trial."""
+        """Repeat a failed trial on a fresh cluster, and return the attempt to report as its result."""
         trial = first.trial
         for _ in range(_CONFIRMATIONS):
             self._progress.doing(f"confirming {point}")
@@ -225,9 +229,9 @@ class Explorer:
         return self._run(point)
 
     def _run(self, point: Point, made: Attempt | None = None) -> Attempt:
-        """Run a trial, unless a job already has.
+        """Run a trial, unless `made` already holds the attempt of a worker process.
 
-        A call that vanished after the fault counts only if it keeps occurring on a cluster without faults.
+        A regular call that stops after the fault is a failure only if it continues on a cluster without faults.
         """
         made = made or attempt(self._runner, point, self._regular)
         if doubted := {*made.trial.vanished} - self._lasting:
@@ -249,7 +253,10 @@ class Explorer:
             self._passed[point] = made.faulted
 
     def _excuse_timers(self) -> None:
-        """Record the faults that hit a timer's exchange only after the checks. The next run's checks judge them too."""
+        """Record the faults that hit a periodic background exchange only after the scenario's checks had run.
+
+        These faults are still checked, by the run of the scenario that follows them.
+        """
         passed = {it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point}
         checked = {_aim(point) for point, is_late in passed.items() if not is_late}
         for point in (it for it, is_late in passed.items() if is_late):
@@ -277,7 +284,10 @@ class Explorer:
 
 
 def _needs_another(point: Point, made: Attempt) -> bool:
-    """Tell whether an attempt has failed, or has missed an exchange that a cluster of its own might have."""
+    """Tell whether a trial must be repeated on a fresh cluster.
+
+    That is so if it failed, or if its fault hit nothing and an earlier fault or a parallel cluster may be the reason.
+    """
     if made.trial.outcome is Outcome.NOT_HIT:
         return (point.regular or point.later) and (made.was_hit or made.is_crowded)
     return made.trial.outcome is Outcome.FAIL

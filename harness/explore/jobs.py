@@ -143,7 +143,7 @@ class Jobs:
 
 
 def _serve(runner: Runner, pipe: Connection, parent: int) -> NoReturn:
-    """Make attempts until the explorer has no more. Never return into the code of the parent."""
+    """Run the trials that the explorer sends to this forked process. Never return into the parent's code."""
     try:
         os.setsid()  # Ctrl-C is for the explorer, which passes it on once
         signal.set_wakeup_fd(-1)

@@ -55,7 +55,10 @@ class LaterExchanges:
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
 
     def plan(self, selection: Selection, result: Exploration) -> list[Point]:
-        """Return the points at the exchanges that need no fault to occur. Raises FailsWithoutFault."""
+        """Return fault points for the exchanges that first appeared in trials, but also occur without a fault.
+
+        Raises FailsWithoutFault.
+        """
         runner, points = self._runner, []
         if self._seen_after:
             runner.end_cluster()
@@ -87,7 +90,7 @@ class LaterExchanges:
         return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
 
     def _join(self, run: Sequence[Message], selection: Selection, account: Account) -> list[Point]:
-        """Enter the faults at a run's unusual calls in the account, and return the points to try."""
+        """Register the faults at a run's newly seen exchanges in the coverage account, and return the points to try."""
         calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
         exchanges |= {it.exchange for it in run if self._is_new(it)}

@@ -107,7 +107,10 @@ class Orders:
         return heapq.heappop(self._queue)
 
     def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
-        """Note that an order was not checked. Later orders do not wait for the polls that these choices waited for."""
+        """Record in the account that an order was not checked.
+
+        choices: those of the order's trial. Later orders do not wait for the end of a poll that this trial waited for
+        """
         self._endless.update(it.poll[1:] for it in choices if it.poll and it.polls)
         self._missed = min(self._missed, order.switches)
         self._account.leave_out(self._unit, self._case(order), reason)
@@ -134,7 +137,10 @@ class Orders:
             heapq.heappush(self._queue, order)
 
     def _note_endless(self, choice: Choice) -> None:
-        """Record a poll that was cut off as a gap. From outside, an endless poll looks like one with a high limit."""
+        """Record a gap in coverage for a polling loop that was cut off before it ended.
+
+        The harness cannot tell an endless loop from one that has a high retry limit.
+        """
         if choice.poll:
             self._endless.add(choice.poll[1:])
         said = (
@@ -180,7 +186,10 @@ class Orders:
     def _marked(
         self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]]
     ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
-        """Yield the other ways to take a step, each as (mark, switches that it costs, earlier steps, last turn)."""
+        """Yield the variants of a step: with fewer polls before it, with a slow reply, or together with another step.
+
+        Each is (mark in the order's notation, number of switches, the steps before it, the last turn).
+        """
         choice = choices[at]
         counts = range(len(choice.polls) - 1)
         is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied

@@ -225,7 +225,10 @@ class Selection:
         return f"the scenario caused no exchange; connect to app.address(role), or to {{role}} in a command{ADVERTISE}"
 
     def _wants(self, point: Point) -> bool:
-        """Tell whether `only` and `skip` let a point through. A second fault must get through by itself, too."""
+        """Tell whether the filters `only` and `skip` select a point.
+
+        For a pair of faults, the filters are also applied to the second fault alone.
+        """
 
         def found(pattern: re.Pattern[str], line: Point) -> bool:
             # A pattern need not know the operation that a name has in parentheses.
@@ -297,7 +300,10 @@ class _Series:
 def _series(
     runs: Sequence[Sequence[Message]], first_run: Sequence[Message], most_tried: int, polls: Collection[Name]
 ) -> Iterator[_Series]:
-    """Yield the exchanges that any run had, and last those of which the first run had more."""
+    """Yield a `_Series` for each exchange name in the runs.
+
+    Last come the exchanges that occurred more often in the cluster's first run than in later runs.
+    """
     named, first = [*map(_by_name, runs)], _by_name(first_run)
     work = {name_of(it) for run in (first_run, *runs) for it in run if not it.routine}
     for name in dict.fromkeys(name for run in named for name in run):
@@ -344,7 +350,10 @@ def _worth_trying(run: Sequence[Message], most_tried: int) -> Iterator[int]:
 
 
 def _merged(runs: Sequence[Sequence[Message]]) -> list[Message]:
-    """Return a message for each place in the longest run; it allows each fault that any run's does."""
+    """Merge the messages of several runs position by position.
+
+    Each merged message allows every fault that the message at that position allows in any of the runs.
+    """
     places = ([it for it in place if it] for place in itertools.zip_longest(*runs))
     return [
         replace(max(place, key=lambda it: bool(it.error)), then_idle=any(it.then_idle for it in place))
@@ -383,5 +392,5 @@ def _why_unnamed(message: Message) -> str:
 
 
 def unnamed(messages: Sequence[Message]) -> list[str]:
-    """Return the sentences of `unnamed_links`."""
+    """Return a list of sentences, one for each link with traffic that no parser recognized."""
     return list(unnamed_links(messages).values())

@@ -45,7 +45,7 @@ class Progress:
         self._suspects.setdefault(trial.point, trial)
 
     def done(self, trial: Trial) -> None:
-        """Print the line of the trial that was recorded last. A failure shows also while pytest captures that."""
+        """Print the result line of a finished trial. A failure reaches the terminal even if pytest captures output."""
         self._suspects.pop(trial.point, None)
         line = f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}"
         print(line, flush=True)

@@ -159,7 +159,10 @@ class RaceExplorer:
         self._runner.close()
 
     def _survey(self) -> None:
-        """Warm up in the first order. If that fails and may be a race itself, warm up without an order."""
+        """Run the scenario once without faults, in the first order, to warm up the cluster.
+
+        If that run fails and a race may be the cause, warm up again without controlling the order.
+        """
         try:
             survey(self._runner, self._result, self._progress, twice=False)
         except FailsWithoutFault as error:
@@ -330,7 +333,7 @@ class RaceExplorer:
         self._progress.done(trial)
 
     def _confirm(self, trial: Trial) -> Trial:
-        """Repeat a trial that has failed, and so has ended its cluster."""
+        """Repeat a failed trial on a fresh cluster, since the failure has ended the old one. Return the new trial."""
         if trial.point is None:
             return self._follow(trial.order, samples=REPLAYS)[0]
         for _ in range(ATTEMPTS):
@@ -344,7 +347,7 @@ class RaceExplorer:
 
 
 def _was_held_too_long(trace: Trace) -> bool:
-    """Tell whether a poll went on in vain, or until a caller whose request was held gave up."""
+    """Tell whether a polling loop had to be cut off, or lasted until another actor's held request timed out."""
     has_given_up = any(GAVE_UP in it for it in trace.doubts)
     return any(it.is_endless or (it.polls and has_given_up) for it in trace.choices)
 

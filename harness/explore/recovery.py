@@ -16,7 +16,10 @@ _FAILED = re.compile(r" -> (error|5\d\d)$")
 
 
 def calls_in(messages: Iterable[Message]) -> set[Call]:
-    """Return the calls that do work. Outcomes and what a transaction holds are left out, since they depend on data."""
+    """Return (source, target, label) for each call in the messages, except routine calls such as handshakes.
+
+    The labels omit outcomes and the statements of a transaction, since those depend on the data.
+    """
     return {
         (it.source, it.target, it.label.partition(" of ")[0])
         for it in messages

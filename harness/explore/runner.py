@@ -146,7 +146,7 @@ class Runner:
 
     @property
     def patience_s(self) -> float:
-        """Return how long an exchange that belongs to a run may come after it."""
+        """Return how many seconds to wait for a run's remaining exchanges after the scenario has returned."""
         return self._watch_s + PATIENCE_S
 
     def immortal(self) -> set[str]:
@@ -168,7 +168,10 @@ class Runner:
         return runs
 
     def idle(self) -> list[Message]:
-        """Return the messages of timers, which come without a run. Wait only if a run had late ones."""
+        """Return the background messages that arrive while no scenario runs, such as those of timers.
+
+        Wait for them only if an earlier run had messages that arrived after the scenario had returned.
+        """
         self._traffic.read()
         again: list[Message] = []
         until_s = time.monotonic() + self.patience_s
@@ -198,7 +201,7 @@ class Runner:
         return trial
 
     def lasting(self, calls: Collection[Call]) -> set[Call]:
-        """Return those of the calls that a fresh cluster makes after its first run. Raises FailsWithoutFault."""
+        """Return the given calls that a fresh cluster still makes after its first run. Raises FailsWithoutFault."""
         self.start()
         missing: Collection[Call] = calls
         with self._recording(Trial(None)) as trial:
@@ -240,7 +243,10 @@ class Runner:
     def failure_after(
         self, before: Trial, expected: Collection[Call] = (), within_s: float = 0.0
     ) -> Trial | None:
-        """Run the scenario after a trial that passed. Return the failed trial, if any, to take its place."""
+        """Run the scenario without a fault, to check for damage that a passed trial left behind.
+
+        Return None if the run passes. Otherwise return a failed trial to report in place of `before`.
+        """
         with self._recording(Trial(before.point, hit=before.hit)) as trial:
             self._run_again(trial)
             self._expect(trial, {*expected} - calls_in(self._traffic.messages), within_s)
@@ -362,19 +368,25 @@ class Runner:
             polls += sum(name_of(it) == name for it in self._traffic.read())
 
     def await_late_work(self) -> None:
-        """Add the last run's late exchanges to its messages, if runs have any. The next run would count them."""
+        """Wait for the exchanges that arrive after the scenario has returned, and add them to the last run.
+
+        Otherwise they would count as part of the next run. If runs have had no such exchanges, return at once.
+        """
         if self._late:
             time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
             self._traffic.read()
 
     def _await_stragglers(self, point: Point) -> None:
-        """Wait for the last run's late exchanges of this name, or one of them would take the next run's fault."""
+        """Wait until the last run can send no more of the exchanges that the point aims at.
+
+        Otherwise a late exchange of the last run could trigger the fault that is meant for the next run.
+        """
         name = (point.source, point.target, *point.message)
         if name in self._late:
             time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
 
     def _calm(self) -> None:
-        """Wait until roles have restarted and reconnected, and the last run's exchanges are over. Polls go on."""
+        """Wait until the roles have restarted and reconnected, and only repeated polls remain in the traffic."""
         self._app.settle()
         self._traffic.read()
         seen: set[Name] = set()

@@ -40,14 +40,20 @@ def _call(caller: FrameType) -> ast.Call | None:
 
 
 def _global_name(caller: FrameType, value: object) -> str | None:
-    """Return the value's name in the module. Equal texts and numbers may be one object by chance."""
+    """Return the name of a global variable of the caller that holds the value, or None.
+
+    Strings and numbers get no name, since Python may use one object for unrelated equal values.
+    """
     if value is None or isinstance(value, (str, bytes, int, float)) or (type(value) is tuple and not value):
         return None
     return next((name for name, other in caller.f_globals.items() if other is value), None)
 
 
 class _WithoutLocals(ast.NodeTransformer):
-    """Replaces a test's parameters by their values. Texts keep their names, since they may be passwords."""
+    """Replaces a test's local variables in an expression with their values.
+
+    Variables that hold strings keep their names, since the strings may be passwords.
+    """
 
     def __init__(self, caller: FrameType) -> None:
         self._caller = caller

@@ -48,7 +48,10 @@ class Standby:
 
 
 def early_roles(given: object, system: object) -> list[str]:
-    """Return the first roles, as far as they can start early. given: what `system` was made from"""
+    """Return the roles at the start of the system's list that can safely start while the previous cluster runs.
+
+    given: the argument of `start` from which `system` was made
+    """
     said = Description.of(system)
     classes = [it.kind for it in said.parts.values() if it.source is it.kind]
     classes += [said.kind] if given is not system and said.kind is not SimpleNamespace else []

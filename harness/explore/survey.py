@@ -13,7 +13,10 @@ from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Trial
 
 
 def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bool = True) -> list[Trial]:
-    """Start a cluster, and enter its blind spots. Return the warm-up and, with `twice`, two more runs."""
+    """Start a cluster, run the scenario without faults, and record the traffic that cannot be seen as gaps.
+
+    Return the warm-up run and, with `twice`, two more runs.
+    """
     progress.doing("running the scenario without faults")
     runs = [runner.start()]
     result.roles = runner.roles
@@ -31,7 +34,10 @@ def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bo
 
 
 def note_strangers(runner: Runner, result: Exploration, other_remedy: str = "") -> None:
-    """Enter the calls to servers that are no role. other_remedy: for a search that takes no `External` role"""
+    """Record a gap in coverage for each call to a server that is not one of the system's roles.
+
+    other_remedy: the advice to give in a search that does not support `External` roles
+    """
     for role, address in runner.strangers:
         remedy = f'make it one with crosswind.External("{address}"), and give {role} its {{placeholder}}'
         if address.startswith(("/", "@")):

@@ -1,6 +1,7 @@
-"""Tells the steps that belong to an order from those that a timer of a worker or a service adds now and then.
+"""Distinguishes the regular steps of an order from steps that a background timer adds only now and then.
 
-Orders that branch from such a step cannot be repeated, and the step hides those that would have branched there.
+An order that branches at a timer's step cannot be repeated. The step also hides the orders that would otherwise have
+branched at that position.
 """
 
 from __future__ import annotations
@@ -25,7 +26,10 @@ class Timers:
         self._touched: dict[tuple[str, int], bool] = {}
 
     def has_disturbed(self, order: str, trace: Trace) -> bool:
-        """Record a run, and tell whether it had a step or a guess that is not yet known to be usual."""
+        """Record a run, and tell whether a timer may have disturbed it.
+
+        That is so if it had a background step or a scheduling guess that two runs of one order have not yet shared.
+        """
         kinds: set[_Kind] = {(it,) for it in trace.doubts}
         for choice in trace.choices:
             if choice.request is None or not choice.is_request:
@@ -43,7 +47,10 @@ class Timers:
         return not kinds <= self._usual
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
-        """Yield a sentence on each step that did not recur. It is a gap if it conflicts with a function's step."""
+        """Yield (sentence, effect on coverage) for each background step that did not occur again.
+
+        The step is a gap in coverage only if it conflicts with a step of one of the scenario's functions.
+        """
         for kind, choice in self._background.items():
             if kind in self._usual or choice.request is None:
                 continue

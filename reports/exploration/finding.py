@@ -45,9 +45,9 @@ class Finding:
 
     @property
     def names(self) -> list[str]:
-        """Return one name for each table that differs.
+        """Return the names of the finding, one for each table that differs.
 
-        Any of these names marks the finding as known, since it depends on the trials which table comes first.
+        The user can mark the finding as known by any of these names, since the first table depends on the trials run.
         """
         return [
             ":".join(filter(None, (self.rule, self.subject, table, self.kind)))

@@ -112,7 +112,10 @@ class Judgement(Exploration):
 
     @property
     def idle_cases(self) -> list[CaseResult]:
-        """Return the vacuous cases, except those whose actions another case judged, such as a read in a race."""
+        """Return the cases that tested nothing.
+
+        Omit a case if other cases tested all its actions, such as a read that also took part in a race.
+        """
         judged = {name for it in self.cases if it.validity is not Validity.VACUOUS for name in it.actions}
         return [it for it in self.cases if it.validity is Validity.VACUOUS and not {*it.actions} <= judged]
 

@@ -89,12 +89,15 @@ class Point:
 
     @property
     def before(self) -> bool:
-        """Tell whether a fault that usually strikes at the reply strikes at the request."""
+        """Tell whether the fault strikes when the request is sent, although its kind usually strikes at the reply."""
         return self.fault in ("close", "crash", "restart", "error-reply") and " -> " not in self.label
 
     @property
     def runs(self) -> int:
-        """Return how often a trial runs the scenario. A pool notices a broken idle connection only in the next run."""
+        """Return how many times a trial runs the scenario.
+
+        A fault on an idle connection needs two runs, since a connection pool notices it only in the next run.
+        """
         return 2 if any(it.fault.endswith("-idle") for it in self.faults) else 1
 
     @property
@@ -185,7 +188,7 @@ class Trial:
 
     @property
     def name(self) -> str:
-        """Return the value of CROSSWIND_TRIAL that repeats it."""
+        """Return the value of CROSSWIND_TRIAL that repeats this trial."""
         return WITH.join(
             [*[f"{RACE} {self.order}"] * bool(self.order), *[str(self.point)] * bool(self.point)]
         )

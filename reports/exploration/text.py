@@ -76,13 +76,16 @@ def line(trial: Trial) -> str:
 
 
 def notes(trial: Trial) -> list[str]:
-    """Return what a trial's row says besides its point and its error."""
+    """Return the remarks to print in a trial's row, in addition to its fault and its error."""
     is_before = trial.point is not None and trial.point.faults[-1].before
     return ["before the request arrives"] * is_before + trial.notes
 
 
 def lines_of(group: list[Trial]) -> list[str]:
-    """Return the row of a group's first failure with the line that raised it, and a short row for each other."""
+    """Return the lines for a group of similar failures.
+
+    The first failure gets a full row and the source line that raised its error. Each other failure gets a short row.
+    """
     first = group[0]
     return [
         line(first),

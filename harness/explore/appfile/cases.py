@@ -26,7 +26,10 @@ _EXAMPLES = 3
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class _Example:
-    """A recorded request. tables, rows: what it has changed that counts as work"""
+    """A recorded request, with the tables and rows that it changed.
+
+    Renewed timestamps and expiring keys do not count as changes.
+    """
 
     write: Write
     action: Action
@@ -138,7 +141,10 @@ class Chooser:
         return table not in self._sessions and not any(re.search(it, table) for it in patterns)
 
     def _pair(self, some: list[_Example], others: list[_Example], *, is_asked: bool) -> Iterator[Case]:
-        """Yield the race of two kinds of requests, if they change a common table and both work in some state."""
+        """Yield a race between two kinds of request, if there is a useful one.
+
+        The requests must change a common table, and both must replay correctly from the same recorded state.
+        """
         name = f"{some[0].action.name}+{others[0].action.name}"
         if not (is_asked or some[0].tables & others[0].tables):
             self._account.leave_out(PAIRS, name, "they change no common table", Effect.NONE)

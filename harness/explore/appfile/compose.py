@@ -1,4 +1,7 @@
-"""Explores a Compose file as the roles of an app.toml. Its published ports lead to the copy, or to the recorder."""
+"""Turns the services of a Compose file into the roles of an app.toml.
+
+The file's published ports lead to Crosswind's copy of the services, or to the recorder.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ _FRONTS = ("nginx", "proxy", "caddy", "gateway", "api", "web", "app", "backend",
 
 
 def with_roles(file: AppFile) -> AppFile:
-    """Print what the Compose file has, and return the file with those roles. Raises PlanError or ClusterError."""
+    """Print the services of the Compose file, and return a copy of `file` that has them as roles.
+
+    Raises PlanError or ClusterError.
+    """
     assert file.compose
     stack = holders.stack_of(file.compose)
     learn_settings({"env": stack.settings})
@@ -60,12 +66,12 @@ def published(file: AppFile, app: App) -> dict[str, Address]:
 
 
 def hand_over(app: App, port: int) -> list[socket.socket]:
-    """Take the listeners of a published port from the cluster."""
+    """Take over the listening sockets of a published port from the cluster, and return them."""
     return app._session.loop.do(_cluster(app).hand_over(port))
 
 
 def variables(app: App) -> dict[str, str]:
-    """Return the variables by which `docker compose exec` in a command reaches the copy, and not the user's stack."""
+    """Return environment variables that point `docker compose exec` at Crosswind's copy, not at the user's services."""
     return _cluster(app).compose_variables()
 
 

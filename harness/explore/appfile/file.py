@@ -50,7 +50,7 @@ class ServiceRole:
 
 @dataclass(frozen=True, repr=False)
 class Composed:
-    """The system of a file with `compose`, under the names that `System` documents."""
+    """The system that an app.toml with `compose` describes. Its fields mean the same as those of `System`."""
 
     compose: Sequence[Path]
     services: Mapping[str, object]
@@ -96,7 +96,7 @@ class AppFile:
         return {"prepare": self.prepare} | {f"commands.{name}": it for name, it in self.commands.items()}
 
     def settings(self) -> Iterator[tuple[str, str]]:
-        """Yield the key and the text of all that the services are started with."""
+        """Yield (TOML key, text) for each service's `run` and `setup` commands and environment variables."""
         for name, it in self.services.items():
             texts = {"run": it.run, "setup": it.setup} | {f"env.{key}": text for key, text in it.env.items()}
             yield from ((f"roles.{name}.{key}", text) for key, text in texts.items())

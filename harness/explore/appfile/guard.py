@@ -50,9 +50,9 @@ def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
 
 
 def inherited_urls(file: AppFile) -> dict[str, str]:
-    """Return new values for the variables, of our environment and of .env, that hold the URL of a store.
+    """Return replacements for the variables in the environment and in .env files that hold a data store's URL.
 
-    Each leads to the first role of its kind instead, or is empty if there is none.
+    Each new value points at the first role of the same kind of store, or is empty if there is no such role.
     """
     settings: dict[str, str] = {}
     for name in _ENV_FILES:
@@ -85,7 +85,10 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
 
 
 def check_calls(file: AppFile, app: App) -> None:
-    """Raise PlanError if a role was seen to call a store that is no role. Its settings may be in any file."""
+    """Raise PlanError if a role has connected to a data store that is not one of the roles.
+
+    Checking app.toml is not enough, since the application may read the address from any file.
+    """
     for node, address in app.strangers(closely=True):
         if file.compose:
             if _OF_A_STORE.search(address) and not file.compose.may_reach:

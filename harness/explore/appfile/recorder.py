@@ -84,7 +84,7 @@ def work(changes: State) -> list[Fact]:
 
 
 def settled(stores: Stores, since: Snapshot, quiet_s: float) -> State:
-    """Return the changes since a snapshot, once no more work has been done for quiet_s."""
+    """Wait until the stores have not changed for `quiet_s`, and return their changes since a snapshot."""
     until_s, last = time.monotonic() + quiet_s + MOST_SETTLING_S, stores.read(since=since)
     while True:
         time.sleep(quiet_s)

@@ -34,7 +34,10 @@ class Request:
         return [*map(unquote, urlsplit(self.target).path.split("/"))]
 
     def name(self, values: Collection[str] = ()) -> str:
-        """Return a name such as "POST /orders/*/pay". values: those of rows, which in a path are ids too"""
+        """Return a name for the request with ids replaced by *, such as "POST /orders/*/pay".
+
+        values: values from database rows. A path segment that equals one of them also counts as an id
+        """
         first, *rest = route(self.target).lstrip("/").split("/")
         path = "/".join(["", first, *("*" if it and it in values else it for it in rest)])
         headers = {
@@ -64,7 +67,10 @@ BROKEN = (OSError, http.client.HTTPException)
 
 
 def status_of(response: http.client.HTTPResponse) -> str:
-    """Return the status, and where a redirect leads. A form that has failed often differs only in that."""
+    """Return a response's status and, for a redirect, its target.
+
+    The target is often the only difference between a failed and a successful form submission.
+    """
     target = response.getheader("Location") if 300 <= response.status < 400 else None
     return f"{response.status} to {route(target) or '/'}" if target else str(response.status)
 

@@ -26,7 +26,10 @@ _POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _STUB_PORT = 15432, 13306, 16379, 1809
 
 
 def system(file: AppFile, url: str = "") -> Any:
-    """Return what `crosswind.start` takes. url: the recorder's. Raises PlanError."""
+    """Build the system for `crosswind.start` from an app.toml. Raises PlanError.
+
+    url: the URL of the request recorder, if there is one
+    """
     roles = {
         name: _store(name, role, file.here)
         if isinstance(role, StoreRole)
@@ -39,7 +42,7 @@ def system(file: AppFile, url: str = "") -> Any:
 
 
 def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
-    """Return the variables of roles and commands. url: the recorder's, if there is one"""
+    """Return the environment variables for roles and commands. url: the URL of the request recorder, if any"""
     env = {"HERE": str(file.here), "PYTHON": sys.executable}
     env |= {variable(name): str(address) for name, address in addresses.items()}
     for entry in [it for it in file.entries if it in addresses][:1]:
@@ -94,7 +97,10 @@ class _Service(Program):
         return replace(start, env=env | {name: expand(str(text), env) for name, text in start.env.items()})
 
     def _accepts(self, node: Node) -> bool:
-        """Tell whether the program listens. Raises ClusterError at once if it does so where no proxy reaches it."""
+        """Tell whether the program listens on its port.
+
+        Raises ClusterError at once if it listens only on an address that no proxy can reach.
+        """
         from crosswind.clusters.proxies.socket_watch import bypasses, owners, sockets  # only for Linux
 
         listeners = sockets.tcp(sockets.LISTENING, local_port=node.port)

@@ -68,7 +68,10 @@ def run(
 
 
 class Shell:
-    """The commands of one file. They run in a folder that shows the files beside it, and takes what they write."""
+    """Runs the shell commands of an app.toml.
+
+    The commands run in a separate folder that mirrors the files next to app.toml. New files go into that folder.
+    """
 
     def __init__(self, file: AppFile) -> None:
         self._file = file
@@ -105,7 +108,10 @@ class Shell:
             check_calls(self._file, app)
 
     def action(self, name: str) -> Action:
-        """Return a command as an action. The judgement adds the HTTP status that the proxies have seen."""
+        """Wrap the named shell command in an `Action`.
+
+        Its reply has no HTTP status yet. That is added later from the traffic that the proxies saw.
+        """
 
         def perform(app: App) -> Reply:
             code, output, errors = self._run(app, self._file.commands[name], self._file.rules.timeout_s)
@@ -128,7 +134,10 @@ class Shell:
         return Action(name, perform)
 
     def _run(self, app: App, script: str, timeout_s: float) -> tuple[int | None, str, str]:
-        """Return the exit code, the output and the errors. A pipe would stay open while any child lives."""
+        """Run a script, and return its exit code, stdout and stderr.
+
+        The output goes to temporary files, since a pipe would stay open as long as any child process lives.
+        """
         with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
             code = run(
                 ["bash", "-ec", script], self.variables(app), self.directory(app), timeout_s, (output, errors)

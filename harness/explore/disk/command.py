@@ -132,7 +132,10 @@ class Command:
         crash.enter(self._disk)
 
     def _run(self, command: Sequence[object], stdin: str) -> str:
-        """Arm the disk only while the program runs, since the test may use the directory too."""
+        """Run a command, and return its standard output.
+
+        The crash point is armed only while the program runs, since the test itself may also use the directory.
+        """
         disk, launcher, words = self._disk, self._launcher, [*map(str, command)]
         crash = self._crash if self._recording and self._crash and self._crash.points else None
         env = dict(inherited_environment()) | {name: str(value) for name, value in self._start.env.items()}

@@ -127,7 +127,7 @@ class DiskExplorer:
             result.baseline = error.trial
 
     def _trial(self, point: Point) -> Trial:
-        """Try a fault, and a power failure in each of its states until one fails."""
+        """Try one fault at one disk call. For a power failure, try each possible disk state until one fails."""
         began_s = time.monotonic()
         crash = Crash(point.fault, point.source, self._calls.get(point.label, point.label), point.nth)
         search = Search(point, self.crash_states or self._default_states, self.result.seed)
@@ -155,9 +155,9 @@ class DiskExplorer:
         return trial, crash
 
     def _confirmed(self, point: Point, crash: Crash, trial: Trial) -> Trial:
-        """Repeat a failure to confirm it.
+        """Repeat a failed trial to confirm it, and return the trial to report.
 
-        Then find the first change that causes the failure by reaching the disk before the missing change.
+        If later writes reached the disk before a lost write, bisect to find the first one that causes the failure.
         """
         for _ in range(_CONFIRMATIONS):
             again, met = self._attempt(point, crash)
@@ -234,7 +234,10 @@ class DiskExplorer:
     def _check_states(
         self, app: Command, crash: Crash, trial: Trial, search: Search, check: Callable[[], None]
     ) -> None:
-        """Check one crash state after another without rerunning the scenario, until a check changes its variables."""
+        """Run the check on one crash state after another, without running the scenario again.
+
+        Stop if the check modifies the variables that the scenario set, since later checks would see wrong values.
+        """
         notes, passed = Notes(self.scenario.function), crash.state
         check()
         search.advance(crash)
@@ -256,7 +259,7 @@ class DiskExplorer:
         return {name: log_lines(app.output(name), self.hide) for name in app.disks}
 
     def _explanations(self, app: Subject, crash: Crash | None, error: BaseException) -> list[str]:
-        """Return the crash state of a failure, and the limits of our disk that may have caused it."""
+        """Return notes for a failure: its crash state, and any limits of Crosswind's disk that may have caused it."""
         lacked: set[str] = set()
         said = "\n".join([str(error), *map(app.output, app.disks)])
         with suppress(ClusterError):  # a disk has ended, which the failure says
@@ -267,7 +270,7 @@ class DiskExplorer:
         return ([self.hide(crash.words)] if crash and crash.words else []) + limit_notes(lacked, said)
 
     def _messages(self, calls: dict[str, list[str]], crash: Crash | None) -> list[Message]:
-        """Return the calls as the report has them. The last one has met the fault."""
+        """Convert disk calls to messages for the report. If the fault hit, mark the last message with it."""
         messages: list[Message] = []
         for node, made in calls.items():
             shown = {call: self.hide(f"before {call}") for call in set(made)}

@@ -39,7 +39,7 @@ class Search:
             self._unsynced, self._chosen = crash.unsynced, len(states)
 
     def fits(self, crash: Crash) -> bool:
-        """Return whether a run has met the fault with the same unsynced changes from which the states were listed."""
+        """Return whether the fault hit with the same unsynced writes as in the run that listed the crash states."""
         return crash.hit and crash.unsynced == self._unsynced
 
     def advance(self, crash: Crash) -> None:

@@ -1,4 +1,4 @@
-"""The interface of what is crashed: servers (servers.py), or a program that runs and ends (command.py)."""
+"""The interface for the target of disk faults: servers (servers.py) or a short-lived program (command.py)."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Crash:
             control.ask(disk.path, "follow")
 
     def enter(self, disk: Disk) -> None:
-        """Put a disk whose power has failed into the state."""
+        """Put a disk into the crash state that this object describes, after a power failure."""
         if self.torn is not None:
             seed = str(self.torn)
             listed, _, _ = control.ask(disk.path, "crash_states", most=_DRAWN_FROM, seed=seed, displace=False)
@@ -69,9 +69,10 @@ class Crash:
 
 
 def limit_notes(lacked: Collection[str], said: str) -> list[str]:
-    """Return a note for a failure if the program has asked for what our disk lacks.
+    """Return a note for a failure if the program used an operation that Crosswind's disk does not support.
 
-    said: the error and the program's output. The kernel refuses some calls without asking the disk
+    said: the error and the program's output. They are searched too, since the kernel rejects some calls before they
+        reach the disk
     """
     if not lacked and _REFUSAL not in said.lower():
         return []
@@ -95,4 +96,7 @@ class Subject(Protocol):
         """Return each node's disk calls in the scenario, up to the fault. wait_s: for calls that come late"""
 
     def crashing(self, crash: Crash | None, wait_s: float) -> AbstractContextManager[None]:
-        """Return the block for the scenario. After it, the check can run. Raises Refused."""
+        """Return a context manager that injects the crash while the scenario runs inside it.
+
+        The check can run once the block has ended. Raises Refused if a server does not restart.
+        """

@@ -168,8 +168,8 @@ def _check(rules: Rules, described: object, budget_s: float | None, depth: int, 
 def in_turn(cases: Sequence[Case], limits: Limits) -> list[Case]:
     """Return the cases in the order in which they are explored.
 
-    An action's races come before its faults, since they take few trials and find most. But with a worker they have
-    orders enough to fill any time, so under a time limit they get what the faults of all actions have left.
+    An action's races normally come before its faults, since races need few trials and find the most bugs.
+    With a time limit, all faults come first, since the races of a background worker could use up all the time.
     """
     names = [it.name for case in cases for it in case.actions]
 
@@ -226,7 +226,10 @@ class _Search:
             result.note(f"listed as known, but not found in this exploration: {', '.join(gone)}")
 
     def _is_needless(self, case: Case) -> bool:
-        """Tell whether a race needs a common table, and the cases of each action by itself have shown none."""
+        """Tell whether a race can be skipped because its actions change no common table.
+
+        This applies only to races with `if_shared`. The tables are known from the earlier cases of each action.
+        """
         tables = (
             {table for it in self.result.cases if {*it.actions} == {action.name} for table in it.changes}
             for action in case.actions
@@ -234,7 +237,7 @@ class _Search:
         return case.if_shared and not set.intersection(*tables)
 
     def _share_s(self, *, is_race: bool) -> float:
-        """Return the current case's part of the time that is left, so that it does not use up that of later ones."""
+        """Return how many of the remaining seconds the current case may use, so that later cases get time too."""
         cases = self.runner.cases
         left = [it for it in cases[self.runner.place :] if not self._is_needless(it)]
         if is_race:

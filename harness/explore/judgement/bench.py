@@ -70,7 +70,7 @@ class Bench:
 
     @property
     def quiet_s(self) -> float:
-        """Return how long the stores must stay unchanged until work whose end is not known counts as ended."""
+        """Return how long the stores must stay unchanged before the work counts as done, if its result is unknown."""
         if self.rules.quiet_s:
             return self.rules.quiet_s
         least_s = _WORKER_QUIET_S if self._has_worker else _FIRST_QUIET_S if self.is_late else _POLL_S
@@ -78,7 +78,7 @@ class Bench:
 
     @property
     def pause_s(self) -> float:
-        """Return how long a state must stay unchanged if it could be the end of the work, or only a step of it."""
+        """Return how long to wait for more changes when a state could be either final or intermediate."""
         return max(2 * self.gap_s, 0.1) if self.is_late else 0.0
 
     @property
@@ -121,16 +121,17 @@ class Bench:
         return self.end(self.begin(action), since, wait_s)
 
     def calls(self, since: int = 0) -> list[str]:
-        """Return the last label of each exchange of the actions themselves."""
+        """Return the latest label of each exchange that the actions sent themselves, from message `since` on."""
         self.traffic.read()
         own = [it for it in self.traffic.messages[since:] if it.source == CLIENT]
         asked = {it.exchange for it in own if it.side == "request"}
         return [*{it.exchange: it.label for it in own if it.exchange in asked}.values()]
 
     def settle(self, patience: Callable[[State], float | None], within_s: float = 0.0) -> State:
-        """Return the state once the work has ended.
+        """Wait until the stores stop changing, and return their state.
 
-        patience: returns how long a state that may be the last must stay. None: work is missing, and gets within_s
+        patience: returns how many seconds a state must stay unchanged to count as final. It returns None if expected
+            changes are still missing, and these may then take up to `within_s`
         """
         self.app.settle()
         state, began_s = self.read(), time.monotonic()

@@ -1,4 +1,4 @@
-"""Compares states as a person would: without what varies, and without what is no part of the work."""
+"""Compares states of the stores, ignoring values that vary between runs and rows that are only bookkeeping."""
 
 from __future__ import annotations
 
@@ -243,7 +243,7 @@ def _without_repeated_calls(state: State) -> State:
 
 
 def _has_amount(fact: Fact) -> bool:
-    """Tell whether a row counts money or goods, which makes it work whatever its table is called."""
+    """Tell whether a row has a column for money or goods. Such a row is judged even if its table looks like a log."""
     return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
 
 
@@ -262,7 +262,10 @@ def _is_transition(fact: Fact) -> bool:
 
 
 def _tells_a_change_again(difference: Difference) -> bool:
-    """Tell whether a row names a new status where the expected one names none, and else differs only in its caption."""
+    """Tell whether a row differs from the expected row only by recording a new status where none was expected.
+
+    Differences in caption columns are ignored.
+    """
     wanted = dict(difference.wanted.values) if difference.wanted else {}
     paths = [it for it in difference.paths if not _CAPTION.fullmatch(it)]
     return bool(paths) and all(_NEW_STATUS.fullmatch(it) and wanted.get(it) is None for it in paths)

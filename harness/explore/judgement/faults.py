@@ -74,7 +74,7 @@ class UnderFault:
         return self._atomic(reply, state) if self._comparison.view(state) else None
 
     def _is_second_reply(self, reply: Reply) -> bool:
-        """Tell whether a text is the one with which a repeated request is turned away, such as "taken"."""
+        """Tell whether a reply is the one that rejects a repeated request in runs without faults, such as "taken"."""
         first, second = self._twice.replies
         is_like = [not self._expected.reply_differences(self._name, reply, it) for it in (first, second)]
         return (
@@ -155,7 +155,10 @@ class UnderFault:
         return any(not self._comparison.match(state, it).differences for it in self._expected.between_calls)
 
     def stays_alive(self, runs: int, *, is_known_to_break: bool) -> Finding | None:
-        """Run the action without a fault until it has worked so often in a row, or has failed too often."""
+        """Check that the application still works after a fault. Return a finding if it does not.
+
+        The action is repeated without faults until it succeeds `runs` times in a row, or fails too often.
+        """
         failures, streak, first_s = 0, 0, 0.0
         most = _MOST_FAILURES if any(it.fault == "restart" for it in self._point.faults) else _FEW_FAILURES
         while streak < runs:
@@ -179,7 +182,10 @@ class UnderFault:
         return None
 
     def _problem(self) -> tuple[str, list[Difference], bool] | None:
-        """Run the action from a reset. Return what went wrong, the rows, and whether that was known at once."""
+        """Reset the stores, run the action without a fault, and return None if it works.
+
+        Otherwise return a description, the rows that differ, and whether the failure showed without any waiting.
+        """
         bench, usual = self._bench, self._once.replies[0]
         bench.reset(self._expected.case.start, restarts=False)
         reply = bench.perform(self._action)

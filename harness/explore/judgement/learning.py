@@ -69,7 +69,10 @@ class Expected:
         self.between_calls = [*self._between_calls()] if len(case.actions) == 1 else []
 
     def _between_calls(self) -> Iterator[State]:
-        """Yield the state before each HTTP request of the action that follows a write, by losing that request."""
+        """Yield the intermediate states of an action that sends several HTTP requests.
+
+        For each request that follows a write, run the action with that request dropped, and yield the resulting state.
+        """
         bench, counts, has_written = self._bench, Counter[str](), False
         for it in self.alone[0].messages:
             if (it.source, it.side) != (CLIENT, "request") or not http_calls([it.label]):
@@ -103,7 +106,10 @@ class Expected:
         return self.comparison.masks.extent() != before
 
     def is_confirmed(self, match: Match) -> bool:
-        """Tell whether a state differs only in tables with a confirmed finding, so that no trial waits for repair."""
+        """Tell whether a state differs only in tables that already have a confirmed finding.
+
+        A trial then need not wait for the application to repair the difference.
+        """
         tables = {it.table for it in match.differences}
         return bool(tables) and tables <= self.broken and not match.excused
 
@@ -115,7 +121,10 @@ class Expected:
         return differences(*(self.comparison.view(said(name, it)) for it in (reply, wanted)))
 
     def _learn(self, actions: Sequence[Action], times: int) -> Run:
-        """Run actions until there are so many runs, and return the last. Raises NotJudged if the runs differ."""
+        """Repeat the actions without faults until there are `times` runs, and return the last run.
+
+        Raises NotJudged if the runs differ.
+        """
         runs, comparison = self.runs_of(actions), self.comparison
 
         def is_end(state: State) -> bool:
@@ -165,9 +174,9 @@ class Expected:
 
 
 def _drifts(runs: Sequence[Run], ignored: Sequence[str]) -> list[str]:
-    """Return a clause for each number of a row that moves on by one step in each run, as if there were no reset.
+    """Describe each numeric column that changes by the same amount from run to run, as if the reset had no effect.
 
-    A mask would hide it, and with it the work.
+    Masking such a column as a varying value would also hide the change that the action makes to it.
     """
     numbers: dict[tuple[str, str, str], list[int]] = defaultdict(list)
     for change in (it for run in runs for it in run.state if it.old):
@@ -187,5 +196,5 @@ def _names(actions: Sequence[Action]) -> tuple[str, ...]:
 
 
 def said(name: str, reply: Reply) -> State:
-    """Return the text of a reply as a row, so that it is masked and shown as rows are."""
+    """Wrap the text of a reply in a state with one row, so that it can be masked and shown like a database row."""
     return (Change(f"reply:{name}", "", None, {"body": reply.text.strip()}),)

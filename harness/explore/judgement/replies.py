@@ -46,7 +46,10 @@ def with_status(reply: Reply, labels: Sequence[str]) -> Reply:
 
 
 def admits_failure(reply: Reply, usual: Reply) -> bool:
-    """Tell whether a reply is no success, or has a word of failure that the usual one lacks, as {"ok": false} has."""
+    """Tell whether a reply reports a failure.
+
+    A successful reply counts too if its text has a word for failure that the usual reply lacks, as in {"ok": false}.
+    """
     if reply.answer is not Answer.SUCCESS:
         return True
     now, before = ({*re.findall(r"[a-z]+", _EMPTY_MEMBER.sub("", it.text).lower())} for it in (reply, usual))

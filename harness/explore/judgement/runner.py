@@ -83,7 +83,11 @@ class CaseRunner(Runner):
 
     @property
     def knowledge(self) -> Any:
-        """Return what a job needs. It learns the states by itself, since `prepare` gives each cluster other ids."""
+        """Return the state that a runner in a worker process needs to run trials.
+
+        The expected store contents are not included. Each worker learns them itself, since `prepare` creates different
+        ids on each cluster.
+        """
         return self.place, self.confirmed, self._patient
 
     @knowledge.setter
@@ -126,7 +130,10 @@ class CaseRunner(Runner):
         return self._judged(None, self._in_order)
 
     def _judged(self, point: Point | None, run: Callable[[Trial], Finding | None]) -> Trial:
-        """Run a trial. Before a new finding counts, a run without faults must still give what was learned."""
+        """Run a trial, and return it with its finding, if any.
+
+        A new finding counts only if a run without faults still gives the expected result.
+        """
         expected, trial, began_s = self.expected, Trial(point), time.monotonic()
         restarts, is_gone = len(self._app.restarts), False
         self.faulted, self.runs = [], self.runs + 1
@@ -270,7 +277,7 @@ class CaseRunner(Runner):
         )
 
     def _is_unawaited(self, point: Point) -> bool:
-        """Tell whether a fault has left the caller in doubt about a write that came after the action's reply."""
+        """Tell whether the fault hit a write that was sent after the action's reply, leaving its outcome unknown."""
         late = {it.exchange for it in self.bench.late_work()}
         return point.fault != "lose-request" and any(it.fault and it.exchange in late for it in self.messages)
 

@@ -92,7 +92,10 @@ class Race:
         )
 
     def _fits(self, end: _End, place: int) -> bool:
-        """Tell whether an action's reply allows this end. An error allows any."""
+        """Tell whether an action's reply is consistent with a possible outcome of the race.
+
+        An error reply is consistent with every outcome.
+        """
         reply, wanted = self._replies[place], end.replies[place]
         if wanted is None:
             return admits_failure(reply, self._usual[place])

@@ -33,8 +33,9 @@ Leaf = str | None
 
 @dataclass(frozen=True)
 class Fact:
-    """A change without what varies. A touch is an update that only replaces times.
+    """A row change in which the values that vary between runs are masked.
 
+    kind:   "touch" means an update that changes only timestamps
     values: (path, masked text) of a new row, or of what an update has changed
     """
 
@@ -131,7 +132,10 @@ class Masks:
         return _NUMBER.sub("#", TIME.sub("#", _LONG.sub("*", text) if level == _TOKENS else text))
 
     def _day(self, found: re.Match[str]) -> str:
-        """Return a time as days from now. Runs within one second would not show that it varies."""
+        """Replace a timestamp with a placeholder that gives its distance from now in days.
+
+        Timestamps are always masked, since runs within the same second would not show that they vary.
+        """
         if found[0] in self._chosen or (at := _seconds(found)) is None:
             return found[0]
         # The days part at 17 hours from now, since few things last that long.

@@ -74,7 +74,8 @@ class _Column:
 class _Table:
     """A tracked table.
 
-    rows: its rows by their place: the values of the locating columns, which are the key's if the table has one
+    rows: {locator: the rows that have it}. A row's locator (`place`) holds its values in the columns that are used to
+        find it. These are the primary key's columns if the table has a primary key
     """
 
     label: str
@@ -93,7 +94,7 @@ class _Table:
         return tuple(row[at] for at in self.locating)
 
     def index(self, columns: Sequence[int]) -> dict[_Row, set[_Row]]:
-        """Return an index from the values of some columns to the places of rows. It may contain outdated places."""
+        """Return a map from the values of some columns to the keys of the rows that have them. Entries may be stale."""
         if (key := tuple(columns)) not in self.indexes:
             self.indexes[key] = defaultdict(set)
             for place, rows in self.rows.items():
@@ -102,9 +103,10 @@ class _Table:
         return self.indexes[key]
 
     def where(self, places: Sequence[_Row]) -> str:
-        """Return a WHERE condition that matches exactly these places.
+        """Return a WHERE condition that matches exactly the rows with the given key values.
 
-        For each column, the first comparison uses the index, and the second overrides the collation.
+        Each column is compared twice. The first comparison can use the index, and the second compares the exact bytes,
+        whatever the collation.
         """
 
         def match(column: _Column, value: bytes | None) -> str:
@@ -272,7 +274,7 @@ class Server:
         return self._sql(" union all ".join(parts)) if parts else []
 
     def _load(self, name: str, places: Collection[_Row] | None) -> None:
-        """Read the rows at some places again, or all rows."""
+        """Reload the rows with the given key values, or all rows if `places` is None, and record what has changed."""
         table, found = self._tables[name], defaultdict(list)
         for where in ["true"] if places is None else map(table.where, _batches([*places])):
             for row in self._sql(
@@ -349,7 +351,10 @@ class Server:
             yield from paired(table.label, [it.name for it in table.columns if it.in_key], spelled, "mysql")
 
     def _patiently(self, work: Callable[[], None], *, may_end: bool = True) -> None:
-        """Repeat work that meets a lock or a restarted server. may_end: whether to end the holders of locks"""
+        """Call `work`, and retry it after a lock error or a lost connection.
+
+        may_end: whether to end the transactions that hold the locks if the wait gets long
+        """
         began = time.monotonic()
         while True:
             try:
@@ -404,7 +409,10 @@ class Server:
 
 
 def _tracking(table: _Table, schema: str, name: str, number: int) -> str:
-    """Return the statements that create a table's log and triggers. An entry tells whether a whole row came or went."""
+    """Return the SQL that creates a table's change log and the triggers that fill it.
+
+    Each log entry has the row's key values, and a flag that is set for an insert or delete but not for an update.
+    """
 
     def entry(row: str, is_whole: int) -> str:
         values = "".join(f", ifnull(hex({table.columns[at].exact(row)}), '-')" for at in table.locating)
@@ -427,7 +435,7 @@ def _same(one: _Row, other: _Row, columns: Sequence[int]) -> bool:
 
 
 def _folded(row: _Row, columns: Sequence[int]) -> _Row:
-    """Return some values as the usual collations compare them."""
+    """Return a row's values in the given columns, lowercased and without trailing spaces, as usual collations do."""
     return tuple((row[at] or b"").lower().rstrip() for at in columns)
 
 

@@ -209,7 +209,10 @@ class Database:
         return self.prefix + name.removeprefix("public.").replace('"', "")
 
     def _patiently(self, work: Callable[[], _T], *, may_end: bool = True) -> _T:
-        """Repeat work that meets a lock or a restarted server. may_end: whether to end the holders of locks"""
+        """Call `work`, and retry it after a lock error or a lost connection.
+
+        may_end: whether to end the transactions that hold the locks if the wait gets long
+        """
         began = time.monotonic()
         while True:
             was_connected = self._connection is not None

@@ -192,7 +192,10 @@ class Keys:
 
 
 def _plain(kind: str, value: Any) -> Any:
-    """Return a reply as JSON. The members of a set become names, so that a new member changes one path."""
+    """Convert a Redis reply to a JSON value.
+
+    A set becomes an object with its members as keys, so that adding a member changes only one JSON path.
+    """
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
     if kind == "stream":

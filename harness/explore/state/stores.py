@@ -26,14 +26,20 @@ _SESSION_ID = re.compile(r"[\w-]{16,}")
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The stores at one moment. It holds only what differs from the start, which is also its `state`."""
+    """The contents of the stores at one moment, kept as differences from when tracking began.
+
+    state: the same differences, as changes of rows
+    """
 
     deltas: tuple[Delta, ...] = field(repr=False)
     state: State = ()
 
 
 def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
-    """Return the stores among the roles of a running system. Raises StoreError if a role ran already."""
+    """Return the data stores among the roles of a running system.
+
+    Raises StoreError if a role is an external server, since a reset would delete its data.
+    """
     stores = []
     for name, service in stack.services.items() if (stack := _stack(app)) else ():
         if (login := service.login) and service.count and name not in skip:
@@ -151,7 +157,10 @@ class Stores:
                     tracker.restore(minus(now, due))
 
     def tables_named_by(self, cookies: Iterable[str]) -> set[str]:
-        """Return the tables in which a part of a cookie, or its hash, is the key of a row that was seen to change."""
+        """Return the tables that hold the sessions of these cookies.
+
+        A table counts if the key of one of its changed rows contains a part of a cookie, or the SHA-256 of that part.
+        """
         parts = {part for it in cookies for part in _SESSION_ID.findall(unquote(it))}
         parts |= {hashlib.sha256(it.encode()).hexdigest() for it in parts}
         return {table for table, ids in self._ids.items() if any(part in it for it in ids for part in parts)}

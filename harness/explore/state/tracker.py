@@ -91,7 +91,7 @@ class Tracker(Protocol):
         """Return what has been committed since the start."""
 
     def restore(self, wanted: Delta) -> None:
-        """Change the store so that this is its delta."""
+        """Change the store until it differs from its initial contents by exactly `wanted`."""
 
     def changes(self, delta: Delta) -> Iterable[Change]:
         """Convert a delta into changes of rows."""
@@ -119,7 +119,10 @@ def by_table(delta: Delta) -> dict[str, dict[Any, int]]:
 
 
 def paired(table: str, key: Sequence[str], rows: Iterable[tuple[Row, int]], store: Kind) -> Iterator[Change]:
-    """Yield a table's changes. A lost and a gained row with one key are an update; without a key there are none."""
+    """Yield a table's changes, given the rows that it has gained and lost.
+
+    A lost row and a gained row with the same primary key become one update. A table without a key has no updates.
+    """
     sides: dict[str, tuple[list[Row], list[Row]]] = defaultdict(lambda: ([], []))
     for row, count in rows:
         sides[",".join(str(row[column]) for column in key or row)][count > 0].extend([row] * abs(count))
