@@ -13,7 +13,7 @@ POLL_S = 0.02
 async def elected(
     statuses: Callable[[], Awaitable[Mapping[str, Mapping[str, Any]]]], after_term: int, within_s: float
 ) -> tuple[str, int] | None:
-    """Return (leader, term) once a node leads in a later term than that; None if none does in time.
+    """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout.
 
     statuses: returns {node: {"role", "term"}} of the nodes that answer
     """

@@ -44,7 +44,11 @@ _IDLE_LOOKS, _IDLE_PAUSE_S = 6, 0.015
 
 
 class SideSupervisor(Supervisor):
-    """Answers the requests of backends/stack.py. It tells {"tunnel": …}, and {"killed": node} before a crash."""
+    """Answers the requests of backends/stack.py.
+
+    It sends two more notifications: {"tunnel": …} for tunnelled connections, and {"killed": node} before it crashes a
+    node.
+    """
 
     async def open_stack(
         self, holders: Facts, nodes: Facts, is_new: bool, harmless: list[str], **links: Any
@@ -132,9 +136,9 @@ class SideSupervisor(Supervisor):
         self._routes.carry(caller, source, node, server, source_host=host, new_socket=new_socket)
 
     async def dial(self, number: int, node: str, port: int, direct: bool) -> None:
-        """Connect a tunnelled connection of the test to a node's port.
+        """Connect one of the test's tunnelled connections to a node's port.
 
-        It runs through a pair of TCP sockets here, since a Unix socket cannot be reset.
+        Inside the side container, the data passes through a pair of TCP sockets, since a Unix socket cannot be reset.
         """
         near, end = socket.create_connection(self._loopback.getsockname()), self._tunnel.open(number)
         host = next((it for it in self._holders[node]["addresses"] if ":" not in it), "127.0.0.1")
@@ -173,7 +177,7 @@ class SideSupervisor(Supervisor):
     def _kill_now(self, name: str) -> None:
         """Kill all processes of a container at once.
 
-        The engine cannot do that: with it, children outlive the first process for a moment.
+        A kill through the Docker engine is not enough, because the children survive the first process for a moment.
         """
         for pid in [pid for pid, node in self._groups().items() if node == name]:
             self._tell({"killed": name})
@@ -183,7 +187,7 @@ class SideSupervisor(Supervisor):
         return {pid: name for name, pid in self._pids.items() if self._is_alive(name, pid)}
 
     def _is_alive(self, name: str, pid: int) -> bool:
-        """Tell whether a process runs, and is still the container's. Any other may get its pid after it."""
+        """Return whether a process runs and belongs to the container. Its pid may have been reused."""
         try:
             return Path(f"/proc/{pid}/ns/net").samefile(f"/proc/{self._holders[name]['pid']}/ns/net")
         except OSError:

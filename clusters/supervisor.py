@@ -163,10 +163,10 @@ class Supervisor(Tapping, ProcessVerbs):
     async def advance(
         self, number: int | list[int] | None, keep_reply: bool, wait_s: float
     ) -> dict[str, Any]:
-        """Release steps, or wait up to wait_s for traffic. Then wait a while for everything to come to rest.
+        """Release held requests, or wait up to `wait_s` for traffic. Then wait briefly for the system to become idle.
 
-        Result: {"quiet": whether it has, "steps": as Gate.report, "lifted": whether a fault has ended the holding,
-        "armed": whether a fault still waits for its exchange}.
+        Result: {"quiet": whether it is idle, "steps": as Gate.report, "lifted": whether a fault has stopped the holding
+        of requests, "armed": whether a fault still waits for its exchange}.
         """
         for step in [number] if isinstance(number, int) else number or ():
             self._gate.release(step, keep_reply=keep_reply)
@@ -190,7 +190,10 @@ class Supervisor(Tapping, ProcessVerbs):
         self.processes.kill_now(name)
 
     def _roots(self, test: int) -> list[int]:
-        """Return the processes whose trees must come to rest between two steps. The nodes descend from the test."""
+        """Return the roots of the process trees that must be idle between two steps.
+
+        The test's process is enough, because the nodes are its descendants.
+        """
         return [test]
 
     def _groups(self) -> dict[int, str]:
@@ -204,7 +207,10 @@ class Supervisor(Tapping, ProcessVerbs):
         return {"said": self.network.bypasses()}
 
     async def strangers(self, closely: bool) -> dict[str, Any]:
-        """Return {"calls": [[node, the address of a server outside the cluster]]}. Nodes on hosts reach none."""
+        """Return {"calls": [[node, address of a server outside the cluster that it has called]]}.
+
+        The list is empty for nodes in their own network namespaces, which cannot reach outside servers.
+        """
         doors = self._network
         return {"calls": doors.strangers.seen(closely=closely) if isinstance(doors, Doors) else []}
 
@@ -263,7 +269,7 @@ class Supervisor(Tapping, ProcessVerbs):
 
 
 async def serve(requests: asyncio.StreamReader, tell: Tell) -> bool:
-    """Answer requests until there are no more; return whether the harness has ended in order."""
+    """Answer requests until the input ends. Return whether the harness closed the pipe cleanly, with a goodbye."""
     supervisor = Supervisor(tell)
     try:
         return await pipe.serve(requests, supervisor, tell)

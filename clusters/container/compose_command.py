@@ -16,7 +16,7 @@ ANSWERS_WITHIN_S = 120.0
 
 
 def command(files: Sequence[Path], arguments: Sequence[str]) -> list[str]:
-    """Return a command of Docker Compose. Raises ClusterError if this machine has none."""
+    """Return the `docker compose` command line for these files. Raises ClusterError if `docker` is not installed."""
     if shutil.which("docker") is None:
         raise ClusterError("the command docker is missing: install Docker with Compose v2")
     return ["docker", "compose", *(word for file in files for word in ("-f", str(file))), *arguments]

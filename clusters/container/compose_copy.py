@@ -154,7 +154,10 @@ def put_on_disks(made: Facts, nodes: Mapping[str, Member], disks: Mapping[str, P
 
 
 def _point_at_copy(service: Facts, users: Facts) -> None:
-    """Replace references to container names by references to services, since the names would lead to the originals."""
+    """Replace a service's references to container names by references to services.
+
+    In the copy of the Compose file, a container name would refer to the user's original container.
+    """
     for setting in NAMESPACES:
         kind, _, container = service.get(setting, "").partition(":")
         if kind == "container" and (other := service_of(container, users)):

@@ -1,7 +1,7 @@
-"""Finds the servers outside a Compose file that the settings of its services lead to.
+"""Finds the servers outside a Compose file that the settings of its services refer to.
 
-Trials repeat writes, so such a server would get each of them many times. Only the text of the settings is read: no
-name is looked up, and nothing is dialled.
+Trials repeat writes, so such a server would get each write many times. This module only reads the text of the
+settings. It makes no DNS lookups and opens no connections.
 """
 
 from __future__ import annotations
@@ -115,9 +115,9 @@ def _own_names(users: Facts) -> set[str]:
 
 
 def _is_own_address(host: str, users: Facts) -> bool:
-    """Return whether an IP address is the container's own, or in a subnet of the file.
+    """Return whether an IP address belongs to the container itself, or to a subnet that the Compose file defines.
 
-    A gateway's address does not count, since it is this machine.
+    The gateway address of a subnet does not count, because the gateway is this machine.
     """
     with contextlib.suppress(ValueError):
         address = ip_address(host)

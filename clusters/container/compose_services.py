@@ -95,7 +95,7 @@ class Stack:
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     def lines(self) -> list[str]:
-        """Return what was found, for the user to check."""
+        """Return a line for each service, note and gap, so that the user can check what Crosswind has found."""
         width = max(map(len, self.services))
         found = [f"{name:{width}}  {service}" for name, service in self.services.items()]
         return [*found, *self.notes, *(f"gap: {gap}" for gap in self.gaps)]
@@ -174,7 +174,7 @@ def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
 
 
 def _kind(it: Settings) -> str:
-    """Return the kind of a service, unless it is a store."""
+    """Guess the kind of a service that is not a store: "once", "server", "worker", or "" if the file does not tell."""
     waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
     if any(how.get("condition") == "service_completed_successfully" for how in waits):
         return "once"
@@ -210,7 +210,7 @@ def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
 
 
 def _consented(it: Settings, may_reach: object) -> list[str]:
-    """Return the hosts outside the copy that a service may call. Raises ClusterError if `may_reach` lacks one."""
+    """Return the outside hosts that a service's settings name. Raises ClusterError if one is not in `may_reach`."""
     if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
         raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
     found = {host: setting for setting, host in servers_outside(it)}
@@ -240,7 +240,10 @@ def _data_folders(store: Settings) -> Iterator[Path]:
 
 
 def _files(it: Settings) -> Iterator[str]:
-    """Yield a gap (see Stack) for each place where a service that is not a store keeps files."""
+    """Yield a sentence for each volume, folder or SQLite database in which a service keeps state.
+
+    The service is not a store, so Crosswind neither reads nor resets this state. The sentences become `Stack.gaps`.
+    """
     for key, value in it.of_file.items():
         if _SQLITE.search(value.lower()):
             yield f"{it.name} uses SQLite ({key}), which Crosswind can neither read nor reset"

@@ -54,7 +54,7 @@ class Settings:
 
     @cached_property
     def commands(self) -> list[list[str]]:
-        """The words of each command that the service runs. A script after `sh -c` is taken apart."""
+        """The words of each command that the service runs. A script after `sh -c` is split into its commands."""
         entrypoint, command = self.said.get("entrypoint"), self.said.get("command")
         words = [_unescaped(it) for it in (*(entrypoint or ()), *(command or ()))]
         if entrypoint is None and command is None:
@@ -66,12 +66,18 @@ class Settings:
 
     @property
     def programs(self) -> list[str]:
-        """The program of each command. It is an option, such as "-c", if the image's entrypoint adds the program."""
+        """The name of the program that each command runs.
+
+        If the image's entrypoint supplies the program, the result is the command's first option, such as "-c".
+        """
         lines = (_PREFIX.sub("", " ".join(words)) for words in self.commands)
         return [PurePosixPath(line.split(" ")[0]).name for line in lines if line]
 
     def text(self, path: str) -> str:
-        """Return a file of the container that is a secret, a config or mounted from this machine; else ""."""
+        """Return the content of a file in the container, or "" if the content is not known.
+
+        The content is known for secrets, configs and files that are mounted from this machine.
+        """
         for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
             for use in self.said.get(kind, ()):
                 if PurePosixPath(folder, use.get("target") or use["source"]) == PurePosixPath(path):
@@ -110,9 +116,10 @@ class Settings:
 
 
 def image_of(service: Facts) -> Facts:
-    """Return the `Config` of a service's image, with its `Name`. Nothing is built or pulled for that.
+    """Return the `Config` of a service's image, with its `Name`, without building or pulling the image.
 
-    For a service that is built, the last stage of its Dockerfile, or the stage that it targets, stands in.
+    For a service that has a `build` section, the result is derived from the Dockerfile. It describes the target
+    stage, or the last stage if the service names no target.
     """
     if not (build := service.get("build")):
         return {**_inspected(service.get("image", "")), "Name": service.get("image", "")}

@@ -101,7 +101,7 @@ def other_store(service: Settings) -> str | None:
 
 
 def is_tool(service: Settings) -> bool:
-    """Return whether a service runs another program of its image against a second service, as a backup does."""
+    """Return whether a service uses a store's image only to run a tool against another service, as a backup does."""
     has_command = service.said.get("command") or service.said.get("entrypoint")
     programs = {*service.programs}
     runs_server = any(it.startswith("-") for it in programs) or _image_name(service) in programs
@@ -118,7 +118,7 @@ def is_replica(service: Settings) -> bool:
 
 
 def login_of(service: Settings, protocol: Protocol) -> Login:
-    """Return the credentials by the rules of the official images, and of those by Bitnami and Red Hat."""
+    """Return a store's credentials, as the official, Bitnami and Red Hat images derive them from the settings."""
     get = service.get
     words = [word for command in service.commands for word in command]
     is_bitnami = "bitnami" in service.image.get("Name", "")

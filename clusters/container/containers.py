@@ -1,4 +1,4 @@
-"""Freezes, kills, stops and starts a cluster's containers. The engine's answers are the proof."""
+"""Freezes, kills, stops and starts a cluster's containers. The state that Docker reports proves each fault."""
 
 from __future__ import annotations
 
@@ -133,7 +133,10 @@ class Containers:
         return trouble
 
     async def failure(self) -> ClusterError:
-        """Wait until a container ends and the system under test is not the reason, or the engine fails; return why."""
+        """Wait for a failure that the system under test did not cause, and return it as an error.
+
+        Such a failure is an error of the Docker engine, or the exit of a container for an outside reason.
+        """
         while True:
             await asyncio.sleep(LOOK_S)
             try:

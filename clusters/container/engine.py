@@ -77,7 +77,7 @@ class Engine:
         return await self._do(name, "inspect", _condition)
 
     async def pause(self, name: str) -> Condition:
-        """Freeze a container. This retries, since the freezer of cgroup v1 gives up if processes start meanwhile."""
+        """Freeze a container, with retries. The cgroup v1 freezer fails if processes start while it works."""
         import docker
 
         def pause(container: Container) -> None:
@@ -104,7 +104,7 @@ class Engine:
         return await self._change(name, "kill", kill)
 
     async def stop(self, name: str, timeout_s: int) -> Condition:
-        """Send SIGTERM, and SIGKILL if it has not ended in time."""
+        """Send SIGTERM to a container, and then SIGKILL if the container has not ended within `timeout_s`."""
         return await self._change(name, "stop", lambda container: container.stop(timeout=timeout_s))
 
     async def start(self, name: str) -> Condition:
@@ -137,9 +137,9 @@ class Engine:
         return await self.call(f"run a command in {name}", run)
 
     async def start_attached(self, name: str, stdout: Path, stderr: Path) -> tuple[int, asyncio.Future[int]]:
-        """Start a container, and append its output to these files as it comes, whatever its logging driver is.
+        """Start a container, and append its output to these files as it arrives. This works with any logging driver.
 
-        Return its pid, or 0 if it has ended already, and the exit code that it will have.
+        Return the container's pid (0 if it has already ended) and a future of its exit code.
         """
         code: Future[int] = Future()
         code.set_running_or_notify_cancel()
@@ -308,8 +308,7 @@ class Engine:
             return await asyncio.to_thread(services)
 
     async def containers(self, project: str | None = None) -> list[dict[str, Any]]:
-        """Return what the engine knows of each container, or of those of a compose project, as `docker inspect`
-        shows it."""
+        """Return the `docker inspect` data of all containers, or only of those in one Compose project."""
         of: dict[str, str | list[str] | bool] = {"label": f"{PROJECT_LABEL}={project}"} if project else {}
 
         def inspect() -> list[dict[str, Any]]:
@@ -330,7 +329,7 @@ class Engine:
             self._client.images.build(fileobj=io.BytesIO(dockerfile.encode()), tag=name, rm=True)
 
     def projects(self, owner: str) -> list[str]:
-        """Return the compose projects that this owner's runs have created, even if only a part is left."""
+        """Return the Compose projects of this owner that still have a container, a network or a volume."""
         of: dict[str, str | list[str] | bool] = {"label": f"{OWNER_LABEL}={owner}"}
         with _explained("list what killed runs have left behind"):
             labels = [
@@ -406,7 +405,10 @@ def _condition(container: Container) -> Condition:
 
 
 def _wall_ns(text: str) -> int:
-    """Parse Docker's time, which has nanoseconds. Before the first end it is in the year 1."""
+    """Convert a Docker timestamp to nanoseconds since the epoch.
+
+    For a container that has never ended, Docker reports an end time in the year 1.
+    """
     moment = datetime.fromisoformat(text[:19] + "+00:00")
     fraction = text[20:].rstrip("Z").ljust(9, "0")[:9]
     return int(moment.timestamp()) * 10**9 + (int(fraction) if fraction.isdigit() else 0)

@@ -1,8 +1,9 @@
-"""The lasting part of a Compose file's copy: its networks, the side container, and a holder for each container.
+"""The part of a Compose file's copy that outlives restarts: its networks, the side container, and the holders.
 
-A holder only sleeps. It has the addresses and names of a service, whose container joins its network namespace. So the
-addresses outlast every restart, and the relays are in place before the service's program runs. An exploration keeps
-the holders from one cluster to the next, and gives each cluster new containers and volumes.
+A holder is a container that only sleeps. It owns the addresses and names of a service, and the service's container
+joins the holder's network namespace. So the addresses survive every restart, and the relays are in place before the
+service's program runs. An exploration keeps the holders from one cluster to the next, and gives each cluster new
+containers and volumes.
 """
 
 from __future__ import annotations
@@ -153,7 +154,10 @@ class Holders:
             await self.engine.call(f"copy files into {name}", fill)
 
     async def start(self) -> None:
-        """Start the holders, one after another, since Docker 20.10 can deadlock if endpoints change at once."""
+        """Start the holder containers one at a time.
+
+        Docker 20.10 can deadlock if several network endpoints change at the same time.
+        """
 
         def start(api: APIClient, name: str) -> Facts:
             api.start(self.container(_HOLDER + name))
@@ -215,7 +219,7 @@ def keeping() -> Iterator[None]:
 
 
 def stack_of(system: Any) -> Stack:
-    """Return `read_stack` of a system; within `keeping`, the same object each time."""
+    """Return the result of `read_stack` for a system. Within a `keeping` block, the result is cached."""
     said, stacks = Description.of(system), _BLOCKS[0].stacks if _BLOCKS else {}
     key = said.kind, repr((said.compose, said.services, said.may_reach))
     if key not in stacks:
@@ -224,7 +228,7 @@ def stack_of(system: Any) -> Stack:
 
 
 def take(stack: Stack) -> Holders:
-    """Return holders that were kept for this stack, or else new ones."""
+    """Return the holder containers that `give_back` has kept for this stack, or else new ones."""
     idle = _BLOCKS[0].idle if _BLOCKS else []
     kept = next((it for it in idle if it.stack is stack), None)
     if kept:
@@ -233,9 +237,9 @@ def take(stack: Stack) -> Holders:
 
 
 async def give_back(holders: Holders, *, are_sound: bool) -> None:
-    """Empty the holders, and keep them for the next cluster if they work and `keeping` is active.
+    """Remove the user's containers and the volumes, and keep the holder containers for the next cluster.
 
-    Otherwise remove them.
+    The holders are removed too if they do not work, or if no `keeping` block is active.
     """
     try:
         await holders.empty()

@@ -61,7 +61,10 @@ def remove_after_kill(project: str) -> None:
 
 
 def start_janitor(slot: slots.Slot) -> subprocess.Popen[bytes]:
-    """Start a process that removes the slot's project when its stdin ends, unless it has read GOODBYE."""
+    """Start a process that removes the slot's Compose project if this process is killed.
+
+    The janitor removes the project when its stdin is closed, unless it has read GOODBYE before.
+    """
     code = f"from {__name__} import _await_kill; _await_kill({slot.project!r}, {os.getpid()})"
     return subprocess.Popen(
         [sys.executable, "-c", code],

@@ -27,10 +27,10 @@ MOST_FILES = 100_000
 
 @dataclass(frozen=True)
 class Copy:
-    """A folder or file of this machine, and its place in a container.
+    """A folder or file of this machine, and the path to which it is copied in a container.
 
-    left_out:  folders in it that stay empty
-    at_target: whether the engine takes files only at the target itself, since the rest is read-only
+    left_out:  subfolders whose content is not copied
+    at_target: whether the engine accepts files only at the target path, because the rest of the container is read-only
     """
 
     source: Path

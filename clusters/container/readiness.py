@@ -11,9 +11,9 @@ HEALTHY = "service_healthy"
 
 
 def needs(stack: Stack, name: str) -> set[str]:
-    """Return the services that must be ready, or have ended, before this one starts.
+    """Return the services that must be ready, or have ended, before the named service starts.
 
-    Stores come first even if the file does not say so, since else chance would decide whether a start succeeds.
+    Stores come first even if the Compose file does not say so. Otherwise timing would decide whether a start succeeds.
     """
     said = stack.file["services"]
     stores = [it.name for it in stack.services.values() if it.login and not said[it.name].get("depends_on")]
@@ -21,7 +21,7 @@ def needs(stack: Stack, name: str) -> set[str]:
 
 
 def conditions(stack: Stack, name: str) -> set[str]:
-    """Return the conditions on which other services wait for this one."""
+    """Return the `depends_on` conditions with which other services wait for the named service."""
     waits = (it.get("depends_on", {}) for it in stack.file["services"].values())
     return {it[name]["condition"] for it in waits if name in it}
 

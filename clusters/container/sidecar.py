@@ -59,7 +59,7 @@ _RUN = (
 
 
 def image(engine: Engine) -> str:
-    """Return an image with PROGRAMS, after building it if there is none. Raises ClusterError."""
+    """Return the name of the side container's image, and build the image if it is missing. Raises ClusterError."""
     if chosen := os.environ.get(IMAGE_VARIABLE):
         return chosen
     for name in (IMAGE, BASE_IMAGE):

@@ -42,8 +42,10 @@ class Content:
         return written
 
     def fills_a_block(self, offset: int, end: int) -> bool:
-        """Return whether a write of these bytes appends to a block that is on the disk already. There, ext4
-        makes the new size durable with the next write of the journal, though not the bytes."""
+        """Return whether a write of this range appends to a block that is already on the disk.
+
+        After such a write, ext4 makes the new file size durable with the next journal commit, but not the new bytes.
+        """
         start = self.size_bytes // PAGE_BYTES * PAGE_BYTES
         if not (start < self.solid_bytes and offset < start + PAGE_BYTES and end > self.size_bytes):
             return False
@@ -64,9 +66,9 @@ class Content:
             offset += self.write(offset, bytes(min(_READ_BYTES, end - offset)))
 
     def sync(self) -> bool:
-        """Make the bytes durable, and return whether that allocated new blocks.
+        """Make the file's bytes durable, and return whether new blocks had to be allocated.
 
-        It does for data beyond the last durable block, and for data in a block that was all zeros.
+        New blocks are needed for data beyond the last durable block, and for data in a block that was all zeros.
         """
         took = bool(self.written(-(-self.solid_bytes // PAGE_BYTES) * PAGE_BYTES))
         took = took or any(map(_ZEROS.startswith, self.undo.values()))
@@ -90,8 +92,8 @@ class Content:
     def lose_power(self, draw: Random | None, *, keeps_length: bool = False) -> int:
         """Undo the unsynced writes, and return how many of the current bytes were lost.
 
-        draw: decides how much of them had reached the disk nevertheless, sector by sector; None: nothing
-        keeps_length: the length of a file that has grown had reached the disk, so its lost bytes read as zeros
+        draw: chooses how many sectors of the unsynced writes survive. With None, no sector survives
+        keeps_length: whether a file that has grown keeps its new length, so that its lost bytes read as zeros
         """
         lost_bytes = 0
         if keeps_length:

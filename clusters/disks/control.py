@@ -69,7 +69,7 @@ def _result(directory: Path, do: str, line: str) -> Any:
 
 
 def answers(directory: Path) -> bool:
-    """Return whether the directory has a disk whose process lives."""
+    """Return whether a disk is mounted on the directory and its process is still running."""
     with socket.socket(socket.AF_UNIX) as connection:
         try:
             connection.connect(_address(directory))
@@ -93,8 +93,10 @@ def listen(directory: Path) -> socket.socket:
 
 
 def serve(server: socket.socket, carry_out: Callable[[str, dict[str, Any]], Any]) -> None:
-    """Carry out the commands of this user and of root, one after another, until one is `unmount`.
-    A command with a `timeout_s` waits for something, so it runs beside the others."""
+    """Run the commands that arrive on the control socket, one at a time, until the command `unmount`.
+
+    Only this user and root may send commands. A command that has a `timeout_s` may block, so it gets its own thread.
+    """
 
     def answer(connection: socket.socket, do: str, arguments: dict[str, Any]) -> None:
         try:

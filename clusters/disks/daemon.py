@@ -1,8 +1,8 @@
 """The process of one disk: `python -m crosswind.clusters.disks.daemon DIRECTORY`.
 
-It mounts the disk, prints one line of JSON ({"pid", "private"}, or {"error"}), and carries out commands from
-a socket that is named after the directory. It ends, and removes the disk, with the command `unmount` or, without
---stay, when its stdin ends: when the process that started it is gone.
+It mounts the disk, prints one line of JSON ({"pid", "private"}, or {"error"}), and runs the commands that arrive on a
+socket named after the directory. The command `unmount` removes the disk and ends the process. Without --stay, the same
+happens when stdin is closed, which means that the process that started the disk is gone.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Daemon:
         self._attach()
 
     def copy(self, *paths: str) -> None:
-        """Copy files from below the mount onto the disk, as synced ones. Raises ClusterError."""
+        """Copy files that the mount hides onto the disk, and make them durable. Raises ClusterError."""
         command = ["cp", "-a", "--", *paths, str(self._directory)]
         self._server.points.ignoring = True
         try:
@@ -108,7 +108,7 @@ class Daemon:
         return lost.to_json()
 
     def follow(self) -> None:
-        """Make everything durable, and keep the crash states of the next power failure (states.py)."""
+        """Make everything durable, and log later changes, from which states.py builds the crash states."""
         self._crashed = None
         with self._server.lock:
             self._server.tree.follow()
@@ -118,7 +118,7 @@ class Daemon:
         return self._crashed.choose(most, seed, displace=displace)
 
     def enter(self, state: list[Any]) -> None:
-        """Put the disk into a crash state: no process may have a file open."""
+        """Put the disk into a crash state. No process may have a file open."""
         assert self._crashed
         if State(*state) == self._entered and not self._server.is_used:
             return
@@ -128,7 +128,10 @@ class Daemon:
         self._attach()
 
     def describe(self, state: list[Any]) -> tuple[str, list[int], list[str]]:
-        """Return a crash state's description, its changes that overtook another, and the verbs of all changes."""
+        """Return a crash state's description, its reordered changes, and the verb of every unsynced change.
+
+        The reordered changes are those that the state contains although it lacks an earlier one, given by position.
+        """
         assert self._crashed
         verbs = [str(change).partition(" ")[0] for change in self._crashed.changes]
         return self._crashed.describe(State(*state)), self._crashed.overtakers(State(*state)), verbs
@@ -177,9 +180,10 @@ class Daemon:
         return self._server.points.release(fail=fail)
 
     def flip(self, pick: float) -> dict[str, Any]:
-        """Flip one bit of the files at rest: no process may have one open.
+        """Flip one bit in one of the files. No process may have a file open.
 
-        pick: chooses it, from 0 up to 1. Result: {"file", "offset", "bit"}; {} if there is nothing but zeros
+        pick: a number from 0 up to 1 that chooses the bit
+        Return {"file", "offset", "bit"}, or {} if the files contain only zeros.
         """
         self._detach()
         try:
@@ -193,7 +197,7 @@ class Daemon:
             self._attach()
 
     def damage(self, how: str, seed: int) -> dict[str, Any]:
-        """Damage a file that was written since the set-up (damage.py): no process may have one open."""
+        """Damage a file that was written after the set-up (damage.py). No process may have a file open."""
         self._detach()
         try:
             self._server.watched, facts = damage(self._server.tree, how, seed, self._set_up_ns, self._damaged)

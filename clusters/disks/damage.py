@@ -79,7 +79,7 @@ def damage(
 
 
 def _data(content: Content) -> dict[int, int]:
-    """Return {where a page begins: how many of its bytes are not zero}, for the pages that have any."""
+    """Return {offset of a page: number of its non-zero bytes}, without the pages that contain only zeros."""
     starts = (at for start, end in content.written() for at in range(start, end, PAGE_BYTES))
     pages = ((at, os.pread(content.fd, PAGE_BYTES, at)) for at in starts)
     return {at: count for at, page in pages if (count := len(page) - page.count(0))}

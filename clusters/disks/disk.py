@@ -74,9 +74,10 @@ class Disk:
         return await control.wait_for(self.path, do, **arguments)
 
     def command(self, command: Sequence[str], *, pass_syncs: bool = False) -> list[str]:
-        """Return the command with which a program sees the disk, with the disk as its working directory.
+        """Wrap a command so that its program sees the disk, and has the disk as its working directory.
 
-        pass_syncs: its calls of sync() and syncfs() reach the disk too. It starts some 30 ms later
+        pass_syncs: whether the program's calls of sync() and syncfs() reach the disk too. This delays its start by
+            about 30 ms
         """
         enter = ["sh", "-c", 'cd "$0" && exec "$@"', str(self.path), *command]
         if pass_syncs:
@@ -113,27 +114,31 @@ class Disk:
         return list(self.ask("record"))
 
     def arm(self, points: Collection[str] | None = None, *, but: Collection[str] = (), nth: int = 1) -> None:
-        """Make the disk stand still at the nth call from now that is one of `points` (None: any) and not of `but`.
+        """Make the disk block at a crash point: at the nth call from now that is in `points` and not in `but`.
 
-        Then every change and every sync waits for `release`, `kill` or `cut_power`.
-        Arming it again meanwhile does nothing.
+        With points=None, any call counts. Once the disk blocks, every change and every sync waits for `release`,
+        `kill` or `cut_power`. Arming a disk that already blocks does nothing.
         """
         self.ask("arm", points=None if points is None else _list(points), but=_list(but), nth=nth)
 
     def disarm(self) -> str | None:
-        """Undo `arm`. If the disk stands still already, it stays so, and this returns the point."""
+        """Undo `arm`. If the disk has already reached its crash point, leave it blocked and return the point."""
         point: str | None = self.ask("disarm")
         return point
 
     def reached(self, timeout_s: float) -> str | None:
-        """Wait until the disk stands still, and return the point; None after the timeout, or if it is not armed."""
+        """Wait until the disk blocks at a crash point, and return the point.
+
+        Return None after the timeout, or if the disk is not armed.
+        """
         point: str | None = self.ask("reached", timeout_s=timeout_s)
         return point
 
     def release(self, *, fail: bool = False) -> dict[str, Any]:
-        """Disarm, and let the calls that wait go on. Return {"point" or None, "held": how many calls waited}.
+        """Disarm the disk, and let the blocked calls continue.
 
-        fail: the call at the point fails with EIO, and does not happen
+        fail: whether the call at the crash point fails with EIO and has no effect
+        Return {"point": the crash point or None, "held": the number of calls that were blocked}.
         """
         return dict(self.ask("release", fail=fail))
 
@@ -182,16 +187,19 @@ class Disk:
         return int(self.ask("harm", how="")["affected"])
 
     def flip(self, pick: float) -> dict[str, Any]:
-        """Flip a bit in a file; no program may run on the disk. pick: chooses the bit, from 0 up to 1.
+        """Flip one bit in one of the files. No program may be running on the disk.
 
-        Returns {"file", "offset", "bit"}, or {} if there is nothing but zeros.
+        pick: a number from 0 up to 1 that chooses the bit
+        Return {"file", "offset", "bit"}, or {} if the files contain only zeros.
         """
         flipped: dict[str, Any] = self.ask("flip", pick=pick)
         return flipped
 
     def restore(self) -> dict[str, bool]:
-        """Flip the bit back, unless a program has written there; no program may run on the disk. Returns
-        {"was_read", "was_written"}: what programs did with it meanwhile."""
+        """Undo `flip`, unless a program has overwritten the bit. No program may be running on the disk.
+
+        Return {"was_read", "was_written"}, which tell whether a program has read or written the damaged byte.
+        """
         did: dict[str, bool] = self.ask("restore")
         return did
 
@@ -250,7 +258,7 @@ def _list(points: Collection[str]) -> list[str]:
 
 @lru_cache
 def check() -> None:
-    """Raise ClusterError, with the remedy, if nodes of a cluster cannot have disks here."""
+    """Raise ClusterError, with the remedy, if this machine cannot mount disks for the nodes of a cluster."""
     with temporary() as directory:
         Disk(directory, private=True).unmount()
 

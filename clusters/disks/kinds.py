@@ -46,7 +46,10 @@ class Kinds:
         self._count = 0
 
     def path(self, parts: list[str]) -> str:
-        """Join the kinds of a file's directories and its own."""
+        """Join the kinds (see `kind_of`) of a file's directories and of the file into one path.
+
+        Once there are too many different kinds, a new kind and the rest of the path become `*`.
+        """
         path = ""
         for part in parts:
             known = self._in.setdefault(path, set())

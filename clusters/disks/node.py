@@ -14,13 +14,13 @@ UNNAMED = b"(unnamed)"
 
 @dataclass(eq=False)
 class Node:
-    """A directory, a file, a symbolic link, a socket or a pipe.
+    """An inode: a directory, a file, a symbolic link, a socket or a pipe.
 
-    links:    the names it has now
-    lookups:  how many references the kernel holds
-    times_ns: of the last access, of the last change of the content, of the last change of anything
-    parent, name:   the directory and the name that it got last
-    temporary_name: the name that it was created with, if by mkstemp
+    links:    the number of its hard links
+    lookups:  the number of references that the kernel holds
+    times_ns: its atime, mtime and ctime
+    parent, name:   its most recent directory and name
+    temporary_name: its original name, if mkstemp has created it
     """
 
     number: int
@@ -69,7 +69,7 @@ Step = Union[tuple[Entry, ...], Xattr]
 
 
 def apply(step: Step) -> None:
-    """Carry a step out."""
+    """Apply one change of directory entries or of an extended attribute."""
     if isinstance(step, Xattr):
         step.node.xattrs.pop(step.name, None)
         if step.value is not None:

@@ -65,8 +65,11 @@ class Disks:
         return self._disks[node].pid
 
     async def command(self, node: str, command: Sequence[str]) -> list[str]:
-        """Return the command that starts a node on its disk. What was written to its directory meanwhile, which
-        is below the mount, is moved onto the disk."""
+        """Return the command that starts a node on its disk.
+
+        Files that outside processes have written to the node's directory are hidden by the mount, so this first moves
+        them onto the disk.
+        """
         await asyncio.to_thread(self._disks[node].take)
         return self._disks[node].command(command, pass_syncs=self.pass_syncs)
 
@@ -76,7 +79,7 @@ class Disks:
         return f"/proc/{self.pid(node)}/ns/mnt"
 
     async def copy(self, node: str, files: Sequence[str], into: Path) -> None:
-        """Copy files from the disk, as far as they exist."""
+        """Copy files from a node's disk into a directory, and skip those that do not exist."""
         if node not in self._disks:  # the cluster has not started
             return
         command = self._disks[node].command(["cp", "--", *files, str(into)])
@@ -125,23 +128,24 @@ class Disks:
     async def arm(
         self, node: str, points: Collection[str] | None = None, *, but: Collection[str] = (), nth: int = 1
     ) -> None:
-        """Make the disk stand still at a point (Disk.arm). The node may be down."""
+        """Make a node's disk block at a crash point (Disk.arm). The node does not have to be running."""
         await self._each([node], lambda disk: disk.arm(points, but=but, nth=nth))
 
     async def disarm(self, nodes: Sequence[str]) -> dict[str, str]:
-        """Undo `arm`. Return {node: point} for the disks that stand still already; they stay so."""
+        """Undo `arm`. Return {node: point} for the disks that have reached their crash point; these stay blocked."""
         points = await self._each(nodes, Disk.disarm)
         return {node: point for node, point in zip(nodes, points, strict=True) if point}
 
     async def reached(self, node: str, timeout_s: float) -> str | None:
-        """Wait until the disk stands still, and return the point (Disk.reached)."""
+        """Wait until a node's disk blocks at a crash point, and return the point (Disk.reached)."""
         point: str | None = await self._disks[node].wait_for("reached", timeout_s=timeout_s)
         return point
 
     async def release(self, node: str, *, fail: bool = False) -> Facts:
-        """Disarm, and let the disk go on (Disk.release). To crash a node at its point, kill it first.
+        """Disarm a node's disk, and let its blocked calls continue (Disk.release).
 
-        fail: the call at the point fails, and the node may end by itself until `heal`
+        To crash the node at the crash point, kill it before this call.
+        fail: whether the call at the crash point fails. An exit of the node is then expected until `heal`
         """
         if fail and await self.disarm([node]):
             await self._set_failing(node, failing=True)
@@ -154,7 +158,7 @@ class Disks:
         return flipped
 
     async def damage(self, node: str, how: str, seed: int) -> Facts:
-        """Damage a file of a node that is down (damage.py). From now on the node may end by itself."""
+        """Damage a file of a node that is down (damage.py). After that, an exit of the node is expected."""
         (facts,) = await self._each([node], lambda disk: disk.ask("damage", how=how, seed=seed))
         if facts:
             self.damaged.add(node)
@@ -170,7 +174,10 @@ class Disks:
         return did
 
     def excuses(self, node: str) -> bool:
-        """Return whether the node may end by itself, since its disk fails, is full, has changed its data or is gone."""
+        """Return whether the state of a node's disk would explain an exit of the node.
+
+        It would if the disk is failing, is full, has damaged data, or is gone.
+        """
         is_gone = node in self._disks and self._disks[node].exit_code() is not None
         return is_gone or node in self._failing or node in self.damaged
 
@@ -247,7 +254,7 @@ class HasDisks(ABC):
         """Start a node, and do not wait for it."""
 
     async def _before_power_off(self, nodes: Sequence[str]) -> None:  # noqa: B027
-        """Save what must outlast the power failure. The nodes stand still."""
+        """Save the data that must survive the power failure. The nodes are paused, or blocked at a crash point."""
 
     async def cut_power(self, nodes: Sequence[str], torn: Torn) -> Facts:
         # A disk that stands still makes nothing durable, and the threads that it holds cannot pause.
@@ -304,7 +311,7 @@ class HasDisks(ABC):
         return {"was_read": was_read, "refused": not accepted, "runs": runs}
 
     async def _refuses(self, node: str) -> bool:
-        """Wait for a node that was just started, and return whether it has damaged files and does not come up."""
+        """Wait for a node that was just started. Return whether it has damaged files and fails to come up."""
         return node in self.damaged_nodes() and not await self._answers(node)
 
     async def _answers(self, node: str, for_s: float = 0.0) -> bool:

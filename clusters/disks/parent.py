@@ -28,7 +28,7 @@ _CANNOT_RUN = 126
 
 
 def _kill_all() -> None:
-    """Stop all descendants first, so that none reacts to the end of another."""
+    """Kill all descendants. They get SIGSTOP first, so that none of them reacts to the exit of another."""
     stopped: Tree = {}
     while new := {pid: of for pid, of in descendants(os.getpid()).items() if pid not in stopped}:
         send(new, signal.SIGSTOP)

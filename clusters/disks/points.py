@@ -1,10 +1,10 @@
-"""Crash points: counts a disk's calls, and makes the disk stand still at one of them.
+"""Crash points: counts a disk's calls, and blocks the disk at a chosen one.
 
-While the disk stands still, every call that changes or syncs it waits, as if its thread had not been scheduled.
-So the disk is in a state that a real crash can leave.
+While the disk is blocked ("stands still"), every call that changes or syncs it waits, as if its thread had not been
+scheduled. So the disk is in a state that a real crash can leave.
 
-The call at an `after` point waits undone, too, and happens when its program dies. No program can tell the
-difference, and the call can still fail without leaving the kernel's caches wrong.
+At an `after` point, the call also waits without being applied, and is applied only when its program dies. No program
+can tell the difference, and the call can still be made to fail without leaving the kernel's caches wrong.
 """
 
 from __future__ import annotations
@@ -54,8 +54,8 @@ class _Armed:
 class Points:
     """The crash points of one disk. Its methods may be called from any thread.
 
-    at:       the point at which the disk stands still
-    ignoring: the calls are not a program's, so they are neither counted nor held
+    at:       the crash point at which the disk is blocked, or None
+    ignoring: whether the current calls are Crosswind's own. Such calls are neither counted nor held
     """
 
     def __init__(self) -> None:
@@ -110,7 +110,7 @@ class Points:
                 self._armed = _Armed(None if points is None else frozenset(points), frozenset(but), nth)
 
     def disarm(self) -> str | None:
-        """Stop waiting for a crash point. If the disk already stands still, it stays so, and this returns the point."""
+        """Stop waiting for a crash point. If the disk has already reached it, stay blocked and return the point."""
         with self._changed:
             self._armed = None
             self._changed.notify_all()
@@ -139,7 +139,10 @@ class Points:
             self.release()
 
     def _watch(self, first: Held) -> None:
-        """Answer the held calls of killed threads while the disk stands still. They cannot end without an answer."""
+        """Answer the held calls of killed threads for as long as the disk is blocked at this crash point.
+
+        A killed thread cannot exit until its call has been answered.
+        """
         with self._changed:
             while self._first is first:
                 self._drop(_is_killed)

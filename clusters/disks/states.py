@@ -60,14 +60,14 @@ _MOST_WORK = 1_000_000
 
 
 class State(NamedTuple):
-    """Which of the unsynced changes have reached the disk. The numbers are positions in their log.
+    """A crash state, which says which unsynced changes have reached the disk. Numbers are positions in the change log.
 
-    start, end: the writes in this range
-    journal:    the journal, before this position
-    without:    but not this write, nor later writes to its sectors
-    tear:       of the last write only this part (TEARS)
-    zeros:      the journal has the lengths of the missing appends too, so these read as zeros. `without` then
-                also stands for the later appends to its file
+    start, end: the writes in this range have reached the disk
+    journal:    the journal has reached the disk up to this position, exclusive
+    without:    this write is missing, and so are later writes to its sectors
+    tear:       only this part (TEARS) of the last write has reached the disk
+    zeros:      whether the journal also has the lengths of the missing appends, so that they read as zeros. The
+                appends to the same file that follow `without` are then missing too
     """
 
     start: int = 0
@@ -86,7 +86,11 @@ NOTHING = State()
 
 
 class Choice(NamedTuple):
-    """The states to try. equal: how many others are the same as one of them. others: how many were not drawn"""
+    """The crash states that were chosen for testing.
+
+    equal:  the number of states that were skipped because they equal a chosen one
+    others: the number of states that the sample leaves out
+    """
 
     states: list[State]
     equal: int
@@ -95,7 +99,10 @@ class Choice(NamedTuple):
 
 @dataclass
 class _File:
-    """A file in a state: its durable bytes up to `solid_bytes`, then zeros, and `sectors` in their places."""
+    """The content of one file in a crash state.
+
+    The file has its durable bytes up to `solid_bytes`, and zeros after that. `sectors` are written on top of both.
+    """
 
     size_bytes: int
     solid_bytes: int
@@ -110,9 +117,11 @@ class _File:
 
 @dataclass
 class _Outcome:
-    """A state's effect. arrived, missing: the positions of the changes that it has in part, and lacks in part
+    """The effect of a crash state on the files. The lists of numbers hold positions in the change log.
 
-    zeroed: those of the missing appends that have made their file longer
+    arrived: the changes that have reached the disk, at least in part
+    missing: the changes that are missing, at least in part
+    zeroed:  the missing appends that have still made their file longer
     """
 
     steps: list[Step] = field(default_factory=list)
@@ -123,9 +132,9 @@ class _Outcome:
 
 
 class Crashed:
-    """A tree whose power has failed. It keeps the durable state, and must not be served any more.
+    """A file tree after a power failure. It holds the durable state, and must no longer be served to programs.
 
-    lost: what that state lacks
+    lost: the unsynced data that the durable state lacks
     """
 
     def __init__(self, tree: Tree) -> None:
@@ -145,10 +154,12 @@ class Crashed:
         ]
 
     def choose(self, most: int, seed: str, *, displace: bool = True) -> Choice:
-        """Return the distinct states, the simplest first. Beyond `most`, the seed draws all but the first three.
+        """Return the distinct crash states, the simplest first.
 
-        displace: whether states with zeros take the places of others in a sample, or come on top. The others are
-            drawn as by the releases that had no such states, so their trial lines still reach the state that failed
+        If there are more than `most`, return three fixed states and a sample that the seed chooses.
+        displace: whether states with zero-filled appends replace other states of the sample, or are added to it.
+            The other states are drawn exactly as in the releases without zero-filled appends, so that a trial line
+            printed by such a release still reaches the state that failed
         """
         count = len(self.changes)
         everything, only_journal = State(0, count, count), State(0, 0, count)
@@ -172,7 +183,7 @@ class Crashed:
         turns = itertools.count()
 
         def draw(positions: list[int], places: int) -> int:
-            """Add so many distinct states at most, and return how many they were."""
+            """Add at most `places` distinct states from `positions` to the sample, and return how many were added."""
             had = len(found)
             for position in positions[: places * _COMPARED]:
                 is_compared = next(turns) * work < _MOST_WORK
@@ -219,7 +230,7 @@ class Crashed:
         return tree
 
     def describe(self, state: State) -> str:
-        """Return what is missing in a state, and which change has overtaken it."""
+        """Describe which changes a crash state lacks, and which later change has reached the disk before them."""
         outcome = self._outcome(state)
         return self._describe_zeros(outcome) if outcome.zeroed else self._describe_missing(state, outcome)
 
@@ -321,7 +332,7 @@ class Crashed:
         return outcome
 
     def _digest(self, state: State) -> bytes:
-        """Return what is the same for two states only if programs find the same files in both."""
+        """Return a hash of a crash state. Two states have the same hash only if programs see the same files in both."""
         outcome = self._outcome(state)
         entries: dict[tuple[Node, bytes], Node | None] = {}
         xattrs: dict[tuple[int, bytes], bytes | None] = {}
@@ -369,7 +380,10 @@ def _resize(file: _File, size_bytes: int, *, journaled: bool) -> None:
 
 
 def _write(file: _File, write: Write, state: State, at: int) -> tuple[bool, bool]:
-    """Put what the state has of a write into the file. Return whether that is anything, and whether it is all."""
+    """Apply to the file the part of a write that has reached the disk in this crash state.
+
+    Return (whether any of the write was applied, whether all of it was).
+    """
     file.lacks_appends |= state.zeros and at == state.without
     is_left_out = at == state.without or (file.lacks_appends and _appends(write))
     journaled, is_kept = at < state.journal, state.start <= at < state.end and not is_left_out

@@ -1,11 +1,13 @@
-"""Runs a command, and passes its calls of sync() and syncfs() on to a disk. The kernel does not, for FUSE.
+"""Runs a command, and forwards its calls of sync() and syncfs() to a disk. The kernel does not forward them to FUSE.
 
     python -I -S syncs.py DIRECTORY COMMAND...
 
-A seccomp filter holds these calls while another process tells the disk. That process ends with the command's last
-descendant. Where there can be no such filter, the command runs without it, and the disk is not told LISTENING.
-The filter also holds the calls that open a file for writing, or rename one. Their paths go into `log_of(DIRECTORY)`.
-This starts with every server, so it imports as little as possible.
+A seccomp filter blocks each of these calls while a helper process tells the disk about it. The helper ends with the
+command's last descendant. If the filter cannot be installed, the command runs without it, and the disk does not get
+the message LISTENING.
+
+The filter also intercepts the calls that open a file for writing or rename one, and their paths are appended to
+`log_of(DIRECTORY)`. This script starts with every server, so it imports as little as possible.
 """
 
 import contextlib
@@ -51,13 +53,19 @@ def command(directory: "os.PathLike[str]") -> list[str]:
 
 
 def log_of(directory: str) -> str:
-    """Return the file beside a disk that lists the paths that its programs have written, each ended by a zero byte."""
+    """Return the path of the file that lists the paths written by a disk's programs.
+
+    The file is beside the disk's directory, and each path in it ends with a zero byte.
+    """
     above, _, name = directory.rpartition("/")
     return f"{above}/.{name}.written"
 
 
 def _install(libc: ctypes.CDLL) -> int:
-    """Filter this process and its descendants. Return the descriptor of their calls, or -1."""
+    """Install the seccomp filter for this process and its descendants.
+
+    Return the descriptor on which their filtered calls are reported, or -1 if the filter cannot be installed.
+    """
     system = os.uname()
     version = tuple(int(it) for it in system.release.split(".")[:2] if it.isdigit())
     if system.machine not in _CALLS or version < _OLDEST_LINUX:
@@ -110,7 +118,10 @@ def _listen(libc: ctypes.CDLL, calls: int, directory: str) -> None:
 
 
 def _log(directory: str, thread: int, base: int, address: int) -> None:
-    """Note the path at this address of a thread. This must not touch the disk, which may stand still."""
+    """Read a path from this address in a thread's memory, and append it to the log of written paths.
+
+    This must not access the disk, which may be blocked at a crash point.
+    """
     with contextlib.suppress(OSError, ValueError), open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:  # noqa: PTH123
         memory.seek(address)
         path = memory.read(_PATH_MAX).partition(b"\0")[0]

@@ -30,11 +30,11 @@ _NAMED = 3
 
 @dataclass(frozen=True)
 class Lost:
-    """The damage of a power failure.
+    """The data that a power failure has destroyed.
 
-    files, bytes: files that lost unsynced bytes, and how many bytes these were
-    entries:      undone changes of directories: files created, renamed or removed, and their extended attributes
-    names:        of these files
+    files, bytes: the number of files that lost unsynced bytes, and the number of these bytes
+    entries:      the number of undone creations, renames, removals and changes of extended attributes
+    names:        the names of the files that these undone changes affected
     """
 
     files: int = 0
@@ -135,7 +135,7 @@ class Tree:
         apply(step)
 
     def touch(self, node: Node) -> None:
-        """Note that the content has changed."""
+        """Update a node's mtime and ctime after a change of its content."""
         node.times_ns[1] = node.times_ns[2] = time.time_ns()
         self.changed.add(node)
 
@@ -240,7 +240,10 @@ class Tree:
                     waiting.append((path + name + b"/", node))
 
     def find_byte(self, pick: float) -> tuple[bytes, Node, int] | None:
-        """Choose a byte that is not zero: (path, file, offset). pick: chooses it, from 0 up to 1"""
+        """Choose a non-zero byte, and return (path, file, offset), or None if the files contain only zeros.
+
+        pick: a number from 0 up to 1 that chooses the byte
+        """
         parts = [
             (path, node, start, end)
             for path, node in sorted(self.walk(), key=lambda found: found[0])
@@ -262,7 +265,7 @@ class Tree:
         return dict.fromkeys(node.content for node in self.nodes() if node.content is not None)
 
     def _settle(self, folder: Node) -> None:
-        """Make the entries of a directory durable, and those of others that changed in the same steps."""
+        """Make a directory's entries durable, and those of all directories that share an unsynced change with it."""
         folders = {folder}
         while True:
             changed = [_folders(step) for step in self._journal]

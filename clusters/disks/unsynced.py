@@ -14,12 +14,12 @@ from crosswind.clusters.disks.node import Step, Xattr
 
 @dataclass(eq=False)
 class Write:
-    """A write to a file.
+    """An unsynced write to a file.
 
-    sectors:      {number: all its bytes afterwards}, for those that it changed. The cache writes whole sectors,
-        so a sector that reaches the disk brings the earlier writes to it along
-    new_pages:    the pages that had no block before. Only the journal can tell where these are
-    size_before, size_after: of the file
+    sectors:      {number: the sector's full content after the write}, for each changed sector. The cache writes whole
+        sectors, so a sector that reaches the disk also has all earlier writes to it
+    new_pages:    the pages that had no block before. Only the journal records where their new blocks are
+    size_before, size_after: the size of the file before and after the write
     size_follows: a size that the journal makes durable even without the bytes (Content.fills_a_block)
     """
 

@@ -1,4 +1,4 @@
-"""Follows the logs of a cluster's nodes, so that no restart, rotation or power failure takes a line away."""
+"""Copies the logs of a cluster's nodes as they grow, so that no restart, rotation or power failure loses a line."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ class LogFollower:
 
 
 class _NodeLogs:
-    """The logs of one node. trouble: why the last look at them failed"""
+    """The logs of one node. `trouble` says why the last attempt to read them failed, or is ""."""
 
     def __init__(self, node: str, settings: LogSettings, copies: Path) -> None:
         self._node, self._settings, self.copies = node, settings, copies
@@ -122,7 +122,7 @@ class _NodeLogs:
                     self._search(*self._copy(log.removeprefix("/"), lines))
 
     def _copy(self, log: str, lines: bytes) -> tuple[str, bytes]:
-        """Append lines to the copy of a log. Return its saved name, and the lines as they are there."""
+        """Append lines to the copy of a log. Return the copy's name, and the lines as they were written to it."""
         if b"\0" in lines:  # a power failure leaves zeros in place of what was not synced
             lines = lines.replace(b"\0", b"")
         lines += b"\n" * (lines[-1:] not in (b"", b"\n"))
@@ -161,9 +161,10 @@ class _NodeLogs:
 
 
 def _around(found: re.Match[str]) -> str:
-    """Return the line of a match. If the match is too far in to show in a headline, start at the match.
+    """Return the line that contains a match, or the rest of the line from the match on if the match is far in.
 
-    No other place is safe for a cut: a secret without its beginning, or without its name, would not be hidden.
+    A match that is far in would not be visible in a headline. The line must not start anywhere else, because a secret
+    that has lost its beginning or its name would not be masked.
     """
     start = found.start() if found.start() > EARLY_CHARACTERS else 0
     return "…" * (start > 0) + found.string[start : start + LINE_CHARACTERS].strip()

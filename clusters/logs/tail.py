@@ -22,10 +22,10 @@ REMEMBERED = 32
 
 @dataclass(slots=True)
 class _Read:
-    """The progress in one file.
+    """How far one log file has been read.
 
-    marks:    (offset, checksum of all before it) after each read
-    complete: no unread line can have followed, since its writer had ended or had gone on to another file
+    marks:    (offset, checksum of all bytes before the offset) after each read
+    complete: whether the file can have no unread lines, because its writer had ended or had moved to another file
     """
 
     marks: list[tuple[int, int]] = field(default_factory=lambda: [(0, 0)])
@@ -61,7 +61,10 @@ class Tail:
         self.unreadable: dict[str, str] = {}
 
     def news(self, files: Mapping[str, Source], *, ended: bool) -> Iterator[tuple[str, bytes]]:
-        """Yield (log, whole lines). ended: the writer has ended, so a last line counts without its newline"""
+        """Yield (log, its new complete lines) for the files.
+
+        ended: whether the writer has ended. A last line without a newline then counts as complete
+        """
         moved = []
         for name, file in self._opened(files):
             if name in self._reads and self._reads[name].goes_on_in(file):
@@ -87,7 +90,7 @@ class Tail:
         return {self._log_of(name) for name, read in gone if read.last and not read.complete}
 
     def _recognized(self, name: str, file: BinaryIO) -> _Read:
-        """Return how much of a new file was read already: under another name, or before it lost its end."""
+        """Return how much of a file that seems new was already read, before the file was renamed or truncated."""
         marks, log = [(0, 0)], self._log_of(name)
         copied = [(other, read) for other, read in self._reads.items() if self._log_of(other) == log]
         for _, read in [*self._gone, *copied]:

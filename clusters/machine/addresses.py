@@ -109,7 +109,10 @@ def plan(
 
 
 def store_ports(number: int) -> range:
-    """Return a block's ports for an object store: the last for its S3 server, the others for its parts."""
+    """Return the object store's ports in an address block.
+
+    The last port is for the S3 server, and the others are for the store's internal services.
+    """
     first = _STORE_PORT + number * _STORE_PORTS
     return range(first, first + _STORE_PORTS)
 

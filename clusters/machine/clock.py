@@ -23,11 +23,11 @@ class HostClock:
         return time.monotonic_ns()
 
     def run(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run the coroutine to its end, in a thread with a loop of its own.
+        """Run the coroutine to completion, in a new thread with its own event loop.
 
-        So the caller may be an async test, and what a signal handler raises (Ctrl-C, pytest-timeout) never lands in
-        the middle of the coroutine. It is cancelled instead, and the exception follows when it has cleaned up. A
-        second Ctrl-C ends this process at once.
+        The thread allows the caller to be an async test. It also keeps exceptions from signal handlers (Ctrl-C,
+        pytest-timeout) out of the coroutine: the coroutine is cancelled, and the exception is raised after its
+        cleanup. A second Ctrl-C ends this process at once.
         """
         cancelled: Future[None] = Future()
         done: Future[None] = Future()

@@ -40,8 +40,11 @@ _TROUBLES = {
 
 
 def check_limits() -> None:
-    """Raise this process' limit of open files as far as it may. Raises ClusterError if that is too low, or if there is
-    so little memory that gRPC would end the process without a word."""
+    """Increase this process' limit of open files to the hard limit.
+
+    Raises ClusterError if that limit is too low, or if the memory limit is so low that gRPC would end the process
+    without a message.
+    """
     memory, _ = resource.getrlimit(resource.RLIMIT_AS)
     if memory != resource.RLIM_INFINITY and memory < LEAST_ADDRESSES_BYTES:
         raise ClusterError(
@@ -58,8 +61,11 @@ def check_limits() -> None:
 
 
 def accept(listener: socket.socket) -> socket.socket | None:
-    """Return the next connection, or None if it has been closed again. Ends this process if it may not open more files:
-    connections that fail for this reason would look like the system's fault."""
+    """Accept the next connection, or return None if it has already been closed.
+
+    This ends the process if it runs out of file descriptors. Otherwise the failed connections would be blamed on the
+    system under test.
+    """
     try:
         return listener.accept()[0]
     except OSError as error:
@@ -69,16 +75,17 @@ def accept(listener: socket.socket) -> socket.socket | None:
 
 
 def trouble(directory: Path, code: int, *, was_filled: bool = False) -> str | None:
-    """Return why a process with its data and logs in this directory ended with this code, if the system under test
-    is not the reason: a full or read-only disk, too few file descriptors, or a kill from outside.
+    """Return the problem of this host that explains a process' exit, or None if there is none.
 
+    Such a problem is a full or read-only disk, too few file descriptors, or a kill from outside.
+    directory:  holds the data and logs of the process
     was_filled: as in `reason`
     """
     return disk_trouble(directory) or reason(output(directory), code, was_filled=was_filled)
 
 
 def disk_trouble(directory: Path) -> str | None:
-    """Return why this host's disk cannot take further files in a directory, if it cannot."""
+    """Return why no more files can be written to a directory, such as a full disk, or None if they can."""
     try:
         disk = os.statvfs(directory)
     except OSError as error:
@@ -98,17 +105,17 @@ def output(directory: Path) -> list[bytes]:
 
 
 def last_line(logs: Sequence[bytes]) -> str:
-    """Return the message of a crash, or else the last line, shortened. stderr goes before stdout."""
+    """Return the crash message in the logs, or else their last line, shortened. stderr is preferred to stdout."""
     tails = [lines for log in reversed(logs) if (lines := crashes.tail(log))]
     said = [*map(crashes.message, tails), *(lines[-1] for lines in tails)]
     return next(filter(None, said), "").strip()[:200]
 
 
 def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str | None:
-    """Return why a process with these logs ended with this code, if its last lines or the code show that the system
-    under test is not the reason.
+    """Return the problem of this host that a process' last log lines or exit code show, or None if they show none.
 
-    was_filled: whether a fault has ever filled the disk of this node or of another. The logs may still tell of that
+    was_filled: whether a fault has ever filled the disk of any node. A full disk in the logs is then not blamed on
+        the host
     """
     said = b"".join(log[-4096:] for log in logs)
     for number, why in _TROUBLES.items():
@@ -118,7 +125,7 @@ def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str
 
 
 def obeyed(code: int | None) -> bool:
-    """Return whether a user's server has obeyed SIGTERM: it chose its exit code, and no other signal ended it."""
+    """Return whether an exit code shows that a user's server obeyed SIGTERM, and was not ended by another signal."""
     return code is not None and (0 <= code <= 128 or code in (*_TOLD, 255))
 
 
@@ -135,10 +142,10 @@ async def watch(
     own: bool = False,
     on_end: Callable[[ClusterError], None] = lambda error: None,
 ) -> Supervision:
-    """Start a supervisor that measures how late this host is.
+    """Start a supervisor that measures this host's lag.
 
-    If this process is killed, the supervisor removes the slot's containers, networks and volumes if they are this
-    run's own.
+    own: whether this run owns the slot's containers, networks and volumes. If so, the supervisor removes them when
+        this process is killed
     """
     data_dir.mkdir(parents=True, exist_ok=True)
     supervision = await Supervision.start(
@@ -158,8 +165,7 @@ async def watch(
 
 
 def save_records(data_dir: Path, into: Path, exits: Sequence[dict[str, Any]]) -> None:
-    """Write into/lag.jsonl, which tells how late this host was, and into/exits.jsonl, a line for each process that
-    ended unasked."""
+    """Write this host's measured lag to into/lag.jsonl, and the unexpected exits of processes to into/exits.jsonl."""
     into.mkdir(parents=True, exist_ok=True)
     measured = data_dir / LAG
     (into / LAG).write_bytes(measured.read_bytes() if measured.exists() else b"")

@@ -22,7 +22,7 @@ class RestlessError(Exception):
 
 
 class StormError(Exception):
-    """Time passes, but far more happens within a second than the load can explain."""
+    """Raised if one simulated second has far more events than the load can explain."""
 
 
 # Many times more events than a second can have. A whole run has some thousand.
@@ -57,7 +57,7 @@ class Handle:
 
 
 class HaltedError(Exception):
-    """`halt` was called."""
+    """Raised by `run_until_complete` after `halt` was called."""
 
 
 class VirtualLoop:
@@ -124,7 +124,7 @@ class VirtualLoop:
             was_slow = True
 
     def _advance(self, task: asyncio.Task[Any]) -> None:
-        """Run events until the task is done, at most MOST_EVENTS."""
+        """Run events until the task is done, or until `most_events` events have run."""
         ready, pending = self._ready, self._events
         for _ in range(self.most_events):
             if ready:
@@ -140,7 +140,10 @@ class VirtualLoop:
             callback(*args)
 
     def _end_tasks(self) -> None:
-        """Cancel all tasks until they have ended. Some clean up first, and wait for events that no longer come."""
+        """Cancel all tasks repeatedly until they have ended.
+
+        One cancellation is not enough, because the cleanup of a task may wait for events that no longer come.
+        """
         for _ in range(MOST_CANCELS):
             tasks = asyncio.all_tasks(self._loop)
             if not tasks:

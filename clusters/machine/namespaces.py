@@ -19,7 +19,10 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 def unshare(kinds: int) -> None:
-    """Move this thread into new namespaces. Its mounts stay its own; what others unmount disappears here too."""
+    """Move this thread into new namespaces.
+
+    In a new mount namespace, the thread's mounts are invisible outside, but outside unmounts still take effect inside.
+    """
     uid, gid = os.geteuid(), os.getegid()
     _call("unshare", kinds)
     if kinds & USERS:

@@ -75,7 +75,7 @@ class Pipe:
             del self._waiting[number]
 
     def notify(self, verb: str, **arguments: Any) -> None:
-        """Send a request whose answer is of no interest."""
+        """Send a request without waiting for its answer."""
         assert self._process.stdin is not None
         if not self._process.stdin.is_closing():
             self._process.stdin.write(json.dumps({"id": 0, "verb": verb, **arguments}).encode() + b"\n")
@@ -127,7 +127,10 @@ class Pipe:
 
 
 def _error(message: str, crash: str) -> ClusterError:
-    """Return the error of the other process. crash: its traceback, if it did not expect the error"""
+    """Return the exception for an error that the other process has reported.
+
+    crash: the traceback if the error was unexpected, or else ""
+    """
     if not crash:
         return ClusterError(message)
     error = HelperFailed(message)
@@ -166,9 +169,10 @@ async def _answer(number: int, work: Awaitable[Any], tell: Tell) -> None:
 
 
 def cancel_on_error(serving: asyncio.Task[Any]) -> None:
-    """Let an unexpected error in a callback or in another task end this one, with the traceback on stderr.
+    """Cancel the task `serving`, and print the traceback, when a callback or another task raises an unexpected error.
 
-    asyncio would only log it. A link whose callback has failed carries nothing more, so its caller would hang.
+    By default, asyncio only logs such an error. A link whose callback has failed forwards no more data, so the caller
+    on that link would hang.
     """
 
     def handle(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -56,8 +56,10 @@ def descendants(root: int) -> Tree:
 
 
 def family(roots: Iterable[int]) -> Tree:
-    """Return processes that have no reaper (reaper.py), with their descendants. An orphan is recognised by the
-    session or process group that one of them has founded."""
+    """Return the processes in `roots` and their descendants, for processes that have no reaper (reaper.py).
+
+    An orphan is included if one of these processes has created its session or process group.
+    """
     entries = table()
     below = defaultdict(list)
     for pid, entry in entries.items():
@@ -92,7 +94,10 @@ def busiest(states: Iterable[str]) -> str:
 
 
 def send(pids: Iterable[int], number: signal.Signals) -> None:
-    """Signal processes. Skip those that have ended or are another user's: their states tell the caller."""
+    """Send a signal to processes, and skip those that have ended or belong to another user.
+
+    The caller can tell from the process states whether the signal had an effect.
+    """
     for pid in pids:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
@@ -101,11 +106,12 @@ def send(pids: Iterable[int], number: signal.Signals) -> None:
 def stopping(
     find: Callable[[], Tree], signal_all: Callable[[list[int], signal.Signals], None] = send
 ) -> Iterator[float]:
-    """Stop the processes that `find` returns, and yield how long to sleep. End when all stand still and another
-    look finds no new one, or when time is up.
+    """Send SIGSTOP to the processes that `find` returns, and yield how long the caller should sleep between rounds.
 
-    Parents stop first, and must be resumed last: `su` and shells react when a child stops, and a parent within
-    vfork cannot stop until its child has gone on.
+    The generator ends when all processes are stopped and `find` returns no new one, or after a timeout.
+
+    Parents are stopped first, and the caller must resume them last. `su` and shells react when a child stops, and a
+    parent inside vfork cannot stop until its child has continued.
     """
     began_s = time.monotonic()
     while (waited_s := time.monotonic() - began_s) < SIGNAL_OBEYED_S:

@@ -1,8 +1,8 @@
-"""Temporary directories that killed processes do not leave behind for good.
+"""Temporary directories that are removed even if their process is killed.
 
-Each is locked (flock) by the process that made it. The kernel releases the lock when that process has ended,
-however it ended. So a directory that nobody has locked was left behind: the supervisor of the killed run
-removes it, or else the next start, together with what is left of its nodes.
+The process that creates a directory locks it with flock. The kernel releases the lock when that process ends, for
+whatever reason. So a directory without a lock is abandoned. The supervisor of the killed run, or else the next run,
+removes it and kills the remaining processes of its nodes.
 """
 
 from __future__ import annotations
@@ -50,10 +50,11 @@ def temporary(*, in_memory: bool = False) -> TemporaryDirectory[str]:
 
 
 def clear(within_s: float = 0.0, parent: int | None = None) -> None:
-    """Remove this user's directories whose processes have ended. Nodes' disks (disks/) in them may take a moment
-    to unmount themselves.
+    """Remove this user's temporary directories whose processes have ended.
 
-    parent: wait until this process, our parent, has ended. It closes its pipes to us before it releases its locks.
+    within_s: how long to retry, because the nodes' disks (disks/) in the directories take a moment to unmount
+    parent:   the pid of our parent, whose exit to wait for first. An ending parent closes its pipes to us before it
+        releases its locks
     """
     deadline_s = time.monotonic() + within_s
     # We get a new parent while the last threads of the old one are still ending, so os.getppid would tell too soon.
@@ -73,7 +74,7 @@ def link_of(token: str) -> Path:
 
 
 def link(token: str, directory: Path) -> Path:
-    """Make `link_of(token)` lead to a directory. Remove this user's such links that lead nowhere any more."""
+    """Create the symbolic link `link_of(token)` to a directory. Also remove this user's dangling links."""
     path = link_of(token)
     for old in path.parent.glob(link_of("*").name):
         with contextlib.suppress(OSError):
@@ -107,8 +108,10 @@ def leave(number: int, frame: object) -> None:
 
 
 def own_directory(directory: Path | None = None) -> Path:
-    """Return a directory of this user's own in a place that all users share, such as /tmp, and create it if it is
-    missing. Raises ClusterError if it is another's."""
+    """Return this user's private directory in a shared location such as /tmp, and create it if it is missing.
+
+    Raises ClusterError if the directory belongs to another user.
+    """
     directory = directory or _home(Path(gettempdir()))
     directory.mkdir(mode=0o700, exist_ok=True)
     if not _is_ours(directory):
@@ -121,9 +124,9 @@ def _home(place: Path) -> Path:
 
 
 def _is_ours(directory: Path) -> bool:
-    """Return whether a path is a real directory of this user.
+    """Return whether a path is a directory, and not a symbolic link, that this user owns.
 
-    Another user may have put a link there, to have us remove what it leads to.
+    Another user could have put a link there, to trick us into removing its target.
     """
     try:
         status = directory.lstat()
@@ -133,7 +136,7 @@ def _is_ours(directory: Path) -> bool:
 
 
 def _remove(path: Path) -> bool:
-    """Remove a directory unless its process lives. Return False if something of it is left."""
+    """Remove a temporary directory unless its owner process still runs. Return False if the removal is incomplete."""
     try:
         lock_fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
     except FileNotFoundError:

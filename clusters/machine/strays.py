@@ -18,10 +18,11 @@ LOGS = ("stdout.log", "stderr.log")
 
 
 def kill_nodes_in(directory: Path) -> None:
-    """Kill what is left of nodes in or below a directory, after their reapers were killed.
+    """Kill the remaining processes of the nodes in or below a directory, after their reapers were killed.
 
-    Such a process has inherited the node's mark or its output. Servers that set their title overwrite the first,
-    and daemons close the second. Working in the directory is no sign: a user's shell may do that.
+    A node's process is recognised by the environment variable MARK, or by an stdout or stderr that is the node's log.
+    Both signs are needed: servers that set their title overwrite the environment, and daemons close their output.
+    The working directory is not used as a sign, because a user's shell may have the same one.
     """
     directory = directory.resolve()
 
@@ -43,8 +44,10 @@ def kill_nodes_in(directory: Path) -> None:
 
 
 def daemons_on(directory: Path, *, after: int) -> list[int]:
-    """Return the orphans that use a directory, of those that started after a process: they work in it, have a file
-    open there, or were told of it by their arguments or environment."""
+    """Return the orphan processes that use a directory and that started later than the process `after`.
+
+    A process uses the directory if it works there, has a file open there, or names it in its arguments or environment.
+    """
     named = re.compile(rf"(^|[=:\s]){re.escape(str(directory))}(/|\s|$)")
 
     def uses(process: Path) -> bool:
@@ -68,7 +71,10 @@ def daemons_on(directory: Path, *, after: int) -> list[int]:
 
 @cache
 def _adopter() -> int:
-    """Return the process that adopts our orphans: init, or a subreaper above us. Only an orphan can show it."""
+    """Return the pid of the process that adopts our orphans: init, or a subreaper among our ancestors.
+
+    The only way to find it is to create an orphan and read the orphan's parent.
+    """
     script = "exec 3<&0; read -r line <&3 & echo $!"
     with subprocess.Popen(
         ["sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd="/"

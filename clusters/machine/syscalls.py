@@ -25,7 +25,7 @@ def memfd_create(name: str) -> int:
 
 
 def pidfd_open(pid: int) -> int:
-    """Return a descriptor that stands for a process, also after another process has got its id."""
+    """Return a descriptor that keeps referring to this process, even after its pid has been reused."""
     return _call("pidfd_open", _PIDFD_OPEN, pid, 0)
 
 

@@ -1,14 +1,14 @@
 """Measures how late this host runs timers and syncs: `python -m crosswind.clusters.machine.ticker FILE`.
 
-It is a process of its own, so that it measures the host and not its caller. It sleeps 5 ms at a time.
+The ticker is a separate process, so that it measures the host and not its caller. It sleeps 5 ms at a time.
 Another thread syncs a small file 10 times a second, which may take 20 ms on a healthy disk. For each sleep
-or sync that ended more than 5 ms late, it writes a JSON line [time_ns, lag_ns] to FILE: the end
-(CLOCK_MONOTONIC) and the delay. Lines may cover the same time.
+or sync that ended more than 5 ms late, the ticker writes a JSON line [time_ns, lag_ns] to FILE: the end time
+(CLOCK_MONOTONIC) and the delay. The periods of several lines may overlap.
 
-A busy host wakes a sleeper soon, but lets whoever computes wait, such as a node that starts. So it also looks how long
-the cluster's processes were ready to run but had no CPU (Linux only).
+A busy host wakes a sleeping process quickly, but makes a CPU-bound process wait, such as a starting node. So the
+ticker also measures how long the cluster's processes were runnable but had no CPU (Linux only).
 
-The supervisor, which passes on all messages between nodes, writes down its own delays (`time_this_loop`).
+The supervisor, which forwards all messages between nodes, logs its own delays (`time_this_loop`).
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ async def time_this_loop(path: Path, now_ns: int) -> None:
 
 
 def _waited_ns() -> dict[str, int]:
-    """Return how long the command of each node has waited for a CPU: its first thread, since it started."""
+    """Return {pid of a node's command: the total time for which its first thread has waited for a CPU}."""
     waited = {}
     with contextlib.suppress(OSError):  # not on Linux
         # The supervisor's children are reapers (reaper.py), and one of them is our parent.

@@ -87,7 +87,7 @@ class Links(ABC):
             done.set_result(None)
 
     async def harm(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> None:
-        """Begin faults, after the polls that are in flight on these links."""
+        """Start faults on these links, after waiting for the harness' status requests that are in flight on them."""
         polled = [link for link in links if CLIENTS in link]
         self._of_clients |= {(link, fault) for link in polled for fault in faults}
         await self._after_polls({end for link in polled for end in link})
@@ -109,7 +109,7 @@ class Links(ABC):
         return facts
 
     async def proven(self, links: Sequence[Pair], faults: Mapping[str, Any]) -> Facts:
-        """Begin faults; return their counts once each has hit a packet, or after seen_within_s."""
+        """Start faults, and return their counters once each fault has hit a packet, or after `seen_within_s`."""
         await self.harm(links, faults)
 
         def are_seen(facts: Facts) -> bool:
@@ -118,9 +118,9 @@ class Links(ABC):
         return await until(lambda: self.counts(links, faults), self.seen_within_s, POLL_S, are_seen)
 
     async def reset(self, links: Sequence[Pair]) -> Facts:
-        """Reset the connections of each link at its second end, and return the counts.
+        """Reset the connections of each link (a, b) at b, and return the counts.
 
-        If that end is the clients, reset at the node instead, so that the clients receive a TCP reset.
+        If b is the clients, reset the connections at the node instead, so that the clients receive a TCP reset.
         """
         once = {frozenset(link): link for link in reversed(links)}.values()
         at: dict[str, dict[str, str]] = {}  # {node: {peer: their link}}
@@ -196,7 +196,7 @@ class Network(Links):
         await self._pipe.close(STANDS_STILL_S)
 
     async def move(self, ends: Mapping[str, End], others: Collection[str] = ()) -> None:
-        """Tell the shaper where the ends are now, so that their faults continue there.
+        """Tell the shaper the current namespaces and addresses of the links' ends, so that active faults still apply.
 
         others: the addresses of the containers that are not ends of links
         """

@@ -51,7 +51,7 @@ class Carrier:
         return await _fate(self._clients[client_id].open(deadline_s))
 
     async def submit(self, client_id: str, request: list[Any], ask_twice: bool) -> dict[str, Any]:
-        """Return {"answer"}, or {"refused" or "unresolved": the reason, "node"}."""
+        """Submit a client's request. Return {"answer"}, or {"refused" or "unresolved": the reason, "node"}."""
         return await _fate(self._client(client_id).submit(unpack(request), ask_twice=ask_twice))
 
     async def close(self, client_id: str) -> None:

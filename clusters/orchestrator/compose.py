@@ -54,8 +54,11 @@ def container(slot: int, site: str) -> str:
 
 
 def environment(slot: int) -> dict[str, str]:
-    """Return the variables that differ between slots: names, subnets and published ports. All others get
-    their defaults, whatever the user's environment says, since only a run's plan decides it."""
+    """Return the Compose variables of a slot: its names, subnets and published ports.
+
+    All other variables are reset to their defaults, because only a run's plan may change them, and not the user's
+    environment.
+    """
     ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
     tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", FILE.with_name(".env.example").read_text(), re.MULTILINE)
     return {
@@ -81,8 +84,10 @@ def check_checkout() -> None:
 
 
 def check_images() -> None:
-    """Raise ClusterError unless the images were built from the sources that are here now: with older ones, a
-    run would test another version of the system."""
+    """Raise ClusterError unless the images were built from the current sources.
+
+    With older images, a run would test another version of the system.
+    """
     asked = subprocess.run(
         [sys.executable, "-m", "compose.commands", "current"],
         cwd=FILE.parents[1],

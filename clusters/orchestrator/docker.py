@@ -244,7 +244,7 @@ class DockerCluster(Observed, HasDisks):
         return facts
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
-        """Return the current facts of `cut`. They count the bytes of all packets."""
+        """Return the bytes that these links have held and passed since their cut. All packets count."""
         up = self._running("link_evidence")
         counts = await up.firewall.counts([*links, *_reversed(links)])
         facts = {}

@@ -38,8 +38,11 @@ class Firewall:
         self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
 
     async def prepare(self, site: str, condition: Condition) -> None:
-        """Create the chain of a site that has just started: it counts the bytes from every site, and
-        restores the cuts that are active. Idempotent; also removes rules that an earlier run has left."""
+        """Create the iptables chain of a site that has just started. Idempotent.
+
+        The chain counts the bytes from every other site, and has the cuts that are active. It replaces any rules that
+        an earlier run has left.
+        """
         async with self._locks[site]:
             self._conditions[site] = condition
             rules = [f"-A {CHAIN} -s {self._homes[a]} -j DROP" for a in self._cuts[site]]
@@ -50,7 +53,7 @@ class Firewall:
                 await self._run(site, ["iptables", "-w", "-I", "INPUT", "-j", CHAIN])
 
     def gone(self, site: str) -> None:
-        """Note that a site has ended, and its rules with it. `prepare` restores them."""
+        """Record that a site has ended and has lost its rules. `prepare` restores them at its next start."""
         self._conditions.pop(site, None)
 
     async def open(self) -> None:

@@ -16,7 +16,10 @@ from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """The addresses of a process. book: "id=ip:port,…" of the control plane, for connections from there."""
+    """The addresses and the directory of one process.
+
+    book: the addresses at which this process reaches the control-plane nodes, as "id=ip:port,…"
+    """
 
     grpc: str
     http: str

@@ -195,7 +195,7 @@ class LocalCluster(Observed, Supervised):
         return self._dialled(site, self.workers)
 
     def grpc_address(self, node: str) -> str:
-        """Return the node's own address, without links: for observation only."""
+        """Return a node's direct gRPC address. It bypasses the links, so use it only to observe the node."""
         return self._grpc[node]
 
     def http_address(self, node: str) -> str:
@@ -211,7 +211,7 @@ class LocalCluster(Observed, Supervised):
         return await super().cut(links, kind)
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
-        """Return the current facts of `cut`."""
+        """Return the current counters of these links, in the format that `cut` returns."""
         return await self._ask("evidence", links=list(links))
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
@@ -285,8 +285,10 @@ class LocalCluster(Observed, Supervised):
         )
 
     async def _start_all(self, names: Sequence[str], *, until_serving: Sequence[str]) -> Facts:
-        """Start processes and wait until some of them serve. Raises ClusterError if one of `names` ends
-        before."""
+        """Start the processes in `names`, and wait until those in `until_serving` serve.
+
+        Raises ClusterError if one of the started processes ends before that.
+        """
         ended, deadline_s = len(self.exits), time.monotonic() + START_TIMEOUT_S
         started = await asyncio.gather(*map(self._start_node, names))
         await asyncio.gather(

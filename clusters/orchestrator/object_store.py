@@ -126,7 +126,7 @@ def environment(directory: Path) -> dict[str, str]:
 
 
 def is_setting(variable: str) -> bool:
-    """Return whether a variable configures MinIO. The user's own must not reach the store of a test."""
+    """Return whether an environment variable configures MinIO. A test's store must not inherit such variables."""
     return variable.startswith(("MINIO_", "_MINIO_"))
 
 

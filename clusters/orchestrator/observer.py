@@ -94,7 +94,7 @@ class Observer:
 
 
 class Observed:
-    """The methods with which a cluster asks its nodes for their state. Without an observer, none answers."""
+    """A base for clusters that ask their nodes for their state. Without an observer, all nodes count as silent."""
 
     nodes: tuple[str, ...]
 
@@ -116,7 +116,7 @@ class Observed:
         return leader(await self.statuses())
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
-        """Return (leader, term) once a node leads in a later term than that; None if none does in time."""
+        """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout."""
         return await elections.elected(self.statuses, after_term, within_s)
 
     async def worker_states(self) -> dict[str, Any] | None:

@@ -30,8 +30,10 @@ COUNTED = {
 
 
 class Shaping:
-    """Disturbs links, which are ordered pairs of sites. While no gateway runs, requests are remembered for
-    its next start, and there is no proof."""
+    """Injects packet faults on links through the gateway. A link is an ordered pair of sites.
+
+    While the gateway is down, faults are stored for its next start, and there are no counters that prove them.
+    """
 
     def __init__(self) -> None:
         self._pipe: Pipe | None = None
@@ -65,8 +67,11 @@ class Shaping:
         return await self._change_delay(links, self._take(links, ["delay_ms", "jitter_ms"]))
 
     async def shape(self, links: Sequence[Pair], how: Mapping[str, float]) -> Facts:
-        """Disturb links; return when each option has affected a packet on some link, or after 2 s. Facts
-        since then: {"a->b": {"packets", "dropped", "duplicated", "reordered", "corrupted", "queued"}}."""
+        """Start packet faults on links, and wait up to 2 s until each fault has affected a packet on some link.
+
+        Return the counters since the faults began:
+        {"a->b": {"packets", "dropped", "duplicated", "reordered", "corrupted", "queued"}}.
+        """
         before = await self._counts(links)
         self._since |= {(link, kind): before[link] for link in before for kind in how}
         await self._put(links, how)
@@ -78,7 +83,7 @@ class Shaping:
         return await until(lambda: self._counted(links, next(iter(how))), SEEN_WITHIN_S, POLL_S, are_seen)
 
     async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
-        """End these disturbances, and return facts like those of `shape`, counted since then. Idempotent."""
+        """End the packet faults in `which`, and return their counters as `shape` does. Idempotent."""
         await self._take(links, which)
         return await self._counted(links, which[0])
 

@@ -187,8 +187,10 @@ class SimCluster(Harms):
     # What happens inside.
 
     def trace(self, node: int, what: int, number: int) -> None:
-        """Record a step of a node. what: it took a message (1 to 4), a request (5), a sync (6) or its timer
-        (7), or was killed (9)."""
+        """Add one step of a node to the trace and to its hash.
+
+        what: 1 to 4 for a message, 5 for a request, 6 for a sync, 7 for a timer, and 9 for a kill
+        """
         now_ns = self.loop.now_ns
         step = (now_ns << 8) + (node << 4) + what + (number << 20)
         self.trace_hash = ((self.trace_hash ^ step) * FNV) & MASK

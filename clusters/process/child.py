@@ -126,9 +126,10 @@ class Child:
 
 
 def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | None) -> None:
-    """Fork, and return in the child, which goes on to run the command. The parent becomes the reaper.
+    """Fork, and return only in the child, which then runs the command. The parent becomes the reaper.
 
-    So the command does not wait for another Python to start, and Popen still reports why it cannot be run.
+    This way the command does not have to wait for another Python interpreter to start, and Popen can still report why
+    the command cannot be run.
     """
     os.setpgid(0, 0)
     if host:
@@ -160,7 +161,7 @@ def _outer_pid() -> int:
 
 
 def _logged(step: Callable[[], None]) -> None:
-    """Write a step's error to the node's log, since Popen tells only that there was one."""
+    """Call `step`, and write its OSError to the node's log. Popen would report only that some error occurred."""
     try:
         step()
     except OSError as error:

@@ -46,7 +46,7 @@ class NamedProcesses:
         self._hit: dict[str, dict[int, int]] = {}
 
     async def start(self) -> None:
-        """Find the processes. Raises ClusterError if one of them does not run, or has started this one."""
+        """Find the processes. Raises ClusterError if one is not running, or is an ancestor of the current process."""
         try:
             os.close(pidfd_open(os.getpid()))
         except OSError as error:
@@ -96,7 +96,10 @@ class NamedProcesses:
                 await asyncio.sleep(wait_s)
 
     async def _end(self, nodes: Sequence[str], number: signal.Signals) -> None:
-        """Signal processes while they are stopped, since the children of an ended process could not be found."""
+        """Stop the nodes' processes, send them a signal, and resume them.
+
+        They are stopped first because the children of a process can no longer be found after it has ended.
+        """
         try:
             await self._stop(nodes)
             self._signal(nodes, number)
@@ -131,7 +134,10 @@ class NamedProcesses:
     async def _until(
         self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str
     ) -> Facts:
-        """Return when all processes have obeyed, or time is up. what: the fact to return, "state" or "gone"."""
+        """Wait until `obeyed` accepts the state of every process, or until the timeout. Return the facts of each node.
+
+        what: the fact to report, "state" or "gone"
+        """
         deadline_s = time.monotonic() + within_s
         while True:
             states = {node: [process_state(pid) for pid in self._hit.get(node, ())] for node in nodes}

@@ -51,7 +51,10 @@ class Processes:
         directory: Path,
         host: Facts | None = None,
     ) -> Facts:
-        """Spawn, once a node of that name that was told to end has done so. host: the fields of a Host"""
+        """Start a node as `spawn` does. If its previous process was told to end, wait for that exit first.
+
+        host: the fields of a Host
+        """
         last = self._children.get(name)
         if last and last.expected:
             await _until_gone(last, TERMINATE_S)
@@ -125,7 +128,7 @@ class Processes:
         return self._child(name).paused
 
     def is_free(self, name: str) -> bool:
-        """Return whether a node runs, and was asked neither to stand still nor to end."""
+        """Return whether a node is running, and has been neither paused nor told to end."""
         child = self._child(name)
         return child.code is None and not (child.paused or child.expected)
 
@@ -134,7 +137,7 @@ class Processes:
         return self._child(name).tree()
 
     def end_all(self) -> None:
-        """Kill whatever runs, stopped or not, and wait until it is gone."""
+        """Kill all nodes, including the paused ones, and wait until their processes are gone."""
         for child in self._children.values():
             child.kill()
         for child in self._children.values():
@@ -151,7 +154,10 @@ class Processes:
         return child
 
     async def _after_pauses(self, names: Sequence[str]) -> None:
-        """Let pauses that are under way on these nodes get their proof. A node that is ending shows none."""
+        """Wait for the `pause` calls that are in progress on these nodes.
+
+        A pause is proven by the stopped state of the processes, which an exiting node would no longer show.
+        """
         if under_way := [pausing for pausing, nodes in self._pausing.items() if {*nodes} & {*names}]:
             await asyncio.wait(under_way)
 

@@ -42,7 +42,10 @@ def reap(supervisor: int, command: int) -> int:
 
 
 def _kill_children(command: int | None) -> None:
-    """Kill our children; theirs become ours. Only Linux lists them; elsewhere, kill the command's process group."""
+    """Kill the children of this process, which then adopts their children.
+
+    Listing the children works only on Linux. On other systems, kill the command's process group instead.
+    """
     if sys.platform != "linux":
         if command:
             os.killpg(command, signal.SIGKILL)

@@ -69,7 +69,7 @@ class Supervised(HasDisks):
         return host.last_line(host.output(self._data_dir / node))
 
     def _blame(self, facts: Facts) -> str | None:
-        """Return why the node's machine is to blame for an exit, if it is."""
+        """Return the problem of the node's machine that explains an exit, or None if there is none."""
         was_filled = bool(self._disks and self._disks.filled)
         return host.trouble(self._data_dir / facts["node"], facts["code"], was_filled=was_filled)
 
@@ -99,7 +99,7 @@ class Supervised(HasDisks):
         return list((await self._ask("still_harmed"))["said"]) + await self.harmed_disks()
 
     async def bypasses(self) -> list[str]:
-        """Return a sentence, with the remedy, for each way around the links that nodes were seen to have."""
+        """Return a sentence, with the remedy, for each way in which the nodes' traffic was seen to bypass the links."""
         return list((await self._ask("bypasses"))["said"])
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:

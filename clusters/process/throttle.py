@@ -19,7 +19,7 @@ FIRST_SLICES, FIRST_S = 2, 2.0
 
 @dataclass
 class _Slow:
-    """One slow node. The time in which another fault has paused or ended it does not count."""
+    """The CPU throttle of one node. Its counters leave out the time in which the node was paused or down."""
 
     share: float
     slices: int = 0
@@ -53,7 +53,7 @@ class Throttles:
         return {name: slow.facts()}
 
     async def speed_up(self, name: str) -> Facts:
-        """End a node's throttle; a paused node stays paused. Return facts like those of `slow_down`, since then."""
+        """End a node's throttle, and return its counters as `slow_down` does. A paused node stays paused."""
         slow = self._slow.pop(name, None)
         if slow is not None and slow.task is not None:
             slow.task.cancel()

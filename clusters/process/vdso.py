@@ -267,7 +267,7 @@ def words(jump_ns: int, since_ns: int, share: float, mapping: int, size: int, pe
 
 @cache
 def code() -> tuple[bytes, dict[str, int]]:
-    """Return the code, and where each label is in it."""
+    """Return the machine code to inject, and {label: its offset in the code}."""
     made, labels = b"", {}
     for line in LISTING.strip().splitlines():
         if line.startswith(" "):
@@ -297,7 +297,7 @@ def own() -> bytes:
 
 
 def parse(elf: bytes) -> Image:
-    """Find the functions and the room in a vDSO. Raises ClusterError if something is missing."""
+    """Find the clock functions in a vDSO, and free space for our code. Raises ClusterError if either is missing."""
     (segments,) = struct.unpack_from("<Q", elf, 32)
     loaded = [struct.unpack_from("<IIQQQQ", elf, segments + 56 * n) for n in range(elf[56])]
     end = max(offset + size for kind, _, offset, _, _, size in loaded if kind == 1)

@@ -45,7 +45,7 @@ class ProcessVerbs:
             child.kill()
 
     async def measure(self, path: str) -> Facts:
-        """Write into this file how late the host is, and how late messages pass this process (ticker.py)."""
+        """Start to log the lag of this host, and of this process' event loop, to the file `path` (ticker.py)."""
         self._timing = asyncio.create_task(time_this_loop(Path(path), time.monotonic_ns()))
         command = [sys.executable, "-m", "crosswind.clusters.machine.ticker", path]
         return self.processes.spawn("ticker", command, os.environ, Path(path).parent / "ticker")

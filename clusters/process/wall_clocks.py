@@ -31,7 +31,10 @@ REMEDIES = {
 
 @dataclass
 class Wrong:
-    """The wrong clock of one node. read: {(process, its program): what it has seen}"""
+    """The wall-clock fault of one node.
+
+    read: {(pid, vDSO address of its current program): the record of its clock reads}
+    """
 
     jump_ns: int
     since_ns: int
@@ -59,9 +62,9 @@ class WallClocks:
         self._wrong: dict[str, Wrong] = {}
 
     async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
-        """Make the clock of a node jump, and run faster by this share from then on.
+        """Make a node's wall clock jump by `jump_ms`, and run faster by `share` from then on.
 
-        period_ms: unless it is 0, the clock is wrong for so long, then true for so long, and so on
+        period_ms: if not 0, the clock alternates between wrong and correct, for this long each
         """
         await self.unskew(name)
         wrong = self._wrong[name] = Wrong(
@@ -127,7 +130,7 @@ class WallClocks:
                 await self._spread(name, wrong)
 
     async def _spread(self, name: str, wrong: Wrong) -> None:
-        """Change the clocks of all processes that are new."""
+        """Apply a node's clock fault to those of its processes that do not have it yet."""
 
         async def skew(clock: WallClock) -> None:
             if not wrong.note(clock):
@@ -141,7 +144,7 @@ class WallClocks:
         await self._each(name, skew)
 
     async def _each(self, name: str, act: Callable[[WallClock], Awaitable[None]]) -> None:
-        """Act on all processes of a node, and then raise ClusterError if that failed for one of them."""
+        """Call `act` with the clock of each process of a node. Raise the first ClusterError only after all calls."""
         errors = []
         for pid in self._processes.pids(name):
             try:
@@ -153,9 +156,9 @@ class WallClocks:
             raise errors[0]
 
     async def _change(self, name: str, clock: WallClock, change: Callable[[], None]) -> None:
-        """Change the clock while the process stands still. One that another fault has paused stays so.
+        """Stop a process, call `change` to patch its clock, and resume it unless another fault has paused the node.
 
-        Its ancestors stand still too, since some stop for good when they see a child stop.
+        The process' ancestors are stopped too, because some parents stop permanently when they see a child stop.
         """
         line = _ancestry(clock.pid, self._processes.pids(name))
         try:
@@ -186,7 +189,10 @@ def _ancestry(pid: int, tree: Tree) -> Tree:
 
 @contextmanager
 def _reaching(name: str) -> Iterator[None]:
-    """Ignore that a process has ended. Raises ClusterError if the kernel does not let us change it."""
+    """Handle errors in a block that accesses a node's process.
+
+    The exit of the process is ignored. Raises ClusterError if the kernel refuses the access.
+    """
     try:
         yield
     except (ProcessLookupError, FileNotFoundError):

@@ -1,6 +1,7 @@
-"""Holds requests in the taps, lets one go at a time, and tells when everything has come to rest.
+"""Holds requests in the taps, releases them one at a time, and detects when the system is idle.
 
-It knows connections and no actors: harness/scripted/schedule.py decides whose step a request is, and which goes next.
+This module sees only connections. harness/scripted/schedule.py decides which actor a request belongs to, and which
+request is released next.
 """
 
 from __future__ import annotations
@@ -32,11 +33,11 @@ _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNOR
 
 @dataclass(eq=False, slots=True)
 class _Request:
-    """A request, from its arrival until its reply has passed.
+    """A request, from its arrival until its reply has been forwarded.
 
-    state: "held", "sent", "waits" in the server, "answered" with its reply held, or "done"
-    is_step: False for routine, and for an idle worker's wait for a job. These are never held
-    doubt: why its state is a guess
+    state:   "held", "sent", "waits" (blocked in the server), "answered" (its reply is held), or "done"
+    is_step: False for routine requests such as handshakes, and for an idle worker's wait for a job. These are not held
+    doubt:   why the state is only a guess, or ""
     """
 
     tap: Tap
@@ -50,10 +51,12 @@ class _Request:
 
 
 class Gate:
-    """The requests of one `together`.
+    """Holds and releases the requests of one `together` call.
 
-    workers: the nodes without a port. servers: {node: its side connection}
-    activity: of the nodes to leave out, returns a value that changes whenever a thread runs; None while one does
+    workers:  the nodes without a port
+    servers:  {node: the connection on which to ask it about lock waits}
+    activity: takes the nodes to ignore, and returns a value that changes whenever a thread has run, or None while a
+        thread is running
     """
 
     def __init__(
@@ -118,7 +121,10 @@ class Gate:
     # What the schedule calls.
 
     def release(self, number: int, *, keep_reply: bool) -> None:
-        """Let a held request go, or its held reply. keep_reply: hold the reply when it comes"""
+        """Forward the held request with this number, or its held reply.
+
+        keep_reply: whether to hold the reply when it arrives
+        """
         for request in [it for it in self._requests.values() if it.exchange.number == number]:
             if request.state == "held":
                 request.state = "done" if request.exchange.one_way else "sent"
@@ -128,7 +134,10 @@ class Gate:
             request.tap.go_on()
 
     async def rest(self, wait_s: float, limit_s: float) -> bool:
-        """Wait up to `wait_s` for traffic, then until all is idle. Return False if that takes over `limit_s`."""
+        """Wait up to `wait_s` for traffic, and then until all threads and connections are idle.
+
+        Return False if they do not become idle within `limit_s`.
+        """
         if wait_s:
             await self._nap(wait_s)
         began_s = time.monotonic()
@@ -145,7 +154,10 @@ class Gate:
         return False
 
     def report(self) -> list[Facts]:
-        """Return the steps in the order of their arrival, and the waits of idle workers. Forget those that are done."""
+        """Return the facts of the requests that are steps, and of idle workers' waits for a job, in order of arrival.
+
+        Requests that are done are reported only once.
+        """
         requests = [it for it in self._requests.values() if it.is_step or it.state == "waits"]
         self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}
         return [*map(_facts, requests)]
@@ -157,7 +169,7 @@ class Gate:
                 await self._stirred.wait()
 
     def _databases(self) -> set[str]:
-        """Return the servers whose replies tell when they are done, so that their threads need no watching."""
+        """Return the database servers. Their replies show when they are idle, so their threads need not be watched."""
         taps = self._taps.open
         named = {tap.link[1] for tap in taps if tap.asked and tap.asked.protocol in PROTOCOLS}
         return named - {tap.link[0] for tap in taps}
@@ -208,7 +220,7 @@ class Gate:
 
 
 def _autocommits(exchange: Exchange) -> bool:
-    """Tell whether this is an SQL statement outside a transaction. Of MySQL, every statement counts."""
+    """Return whether an exchange is an SQL statement outside a transaction. For MySQL, this is always assumed."""
     if exchange.protocol not in ("postgres", "mysql"):
         return False
     is_open = exchange.protocol == "postgres" and exchange.reply.endswith((b"Z\0\0\0\5T", b"Z\0\0\0\5E"))
@@ -216,7 +228,10 @@ def _autocommits(exchange: Exchange) -> bool:
 
 
 def _reads_too(exchange: Exchange) -> bool:
-    """Tell whether a write may depend on rows that it does not lock: by a query, a function or several statements."""
+    """Return whether a write may depend on rows that it does not lock.
+
+    It may if it contains a query, calls a function, or consists of several statements.
+    """
     name = exchange.name or ""
     if ", " in name or name.startswith(("MERGE", "CALL", "DO")) or sql.calls_own_function(exchange.request):
         return True

@@ -81,7 +81,7 @@ class Frames:
         return frame.kind in _WHOLE
 
     def admit_rest(self) -> None:
-        """Note that the held bytes have been released: the rest of a frame that was held in part follows."""
+        """Record that the held bytes have been released, so that the rest of a partly held frame passes too."""
         self._admitted = True
         self._passed = self._seen
 
@@ -117,8 +117,10 @@ class Frames:
         return frame
 
     def _could_begin(self, data: bytes) -> bool:
-        """Return whether HTTP/2 can begin like this: a client's side with the preface, a server's side with
-        a small SETTINGS frame."""
+        """Return whether these bytes can be the start of an HTTP/2 connection.
+
+        A client starts with the preface, and a server with a small SETTINGS frame.
+        """
         if self._client:
             return CLIENT_PREFACE.startswith(data[: len(CLIENT_PREFACE)])
         return data[0] == 0 and (len(data) < 4 or data[3] == SETTINGS)

@@ -99,7 +99,10 @@ class Link:
         return now_s + delay_s
 
     def draw_request_delay(self) -> float:
-        """Return how much longer the next request takes. The first is always late, so a quiet link shows the fault."""
+        """Return the extra delay of the next request.
+
+        The first request is always delayed, so that the fault has an effect even on a link with little traffic.
+        """
         if not self.request_delays:
             return 0.0
         share, max_s = self.request_delays[-1]
@@ -128,7 +131,7 @@ class Link:
             self._quiet_since_s = time.monotonic()
 
     def harms(self) -> list[str]:
-        """Return the active faults. Connections may take a while to recover after the last one."""
+        """Return the names of the link's active faults. Connections may still be recovering when the list is empty."""
         harms = {
             "cut": self.cut is not None,
             "slow": bool(self.extra_s or self.jitter_s),
@@ -228,12 +231,12 @@ class Flow:
         return not (self.hold or self.kept_out) and (bool(self._queue) or self._sink is None)
 
     def fall_silent(self) -> None:
-        """Pass on nothing more, not even the sender's end."""
+        """Stop forwarding for good. Not even the sender's close or reset reaches the receiver."""
         self._ended = True
         self._read_no_more()
 
     def pause(self) -> None:
-        """Read nothing until `resume`, not even the sender's end."""
+        """Stop reading from the sender until `resume`. A close or reset is not noticed meanwhile either."""
         self._paused = True
         self._read_no_more()
 
@@ -334,8 +337,10 @@ class Flow:
         return passes
 
     def end(self, end: End) -> None:
-        """Pass on the sender's end, after the bytes that it has sent. If messages are held back, reset the
-        connection instead, since the end would never arrive."""
+        """Forward the sender's close or reset to the receiver, after the bytes that the sender has sent.
+
+        If a cut is holding messages back, reset the connection instead, because the close would never arrive.
+        """
         if self._ended:
             if end is End.RESET:
                 self._reset_instead()

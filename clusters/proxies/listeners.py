@@ -180,7 +180,10 @@ class Doors(Routes):
         self._loop.add_reader(listener, self._accept, listener, node, real)
 
     def _accept(self, listener: socket.socket, node: str, real: Address) -> None:
-        """Take all waiting connections, so that one search finds their callers. A busy host would else fall behind."""
+        """Accept all waiting connections, and identify their callers in one search.
+
+        With a separate search for each connection, the proxy would fall behind on a busy host.
+        """
         ends: dict[socket.socket, tuple[Address, Address]] = {}
         while len(ends) < BATCH and (caller := accept(listener)):
             try:

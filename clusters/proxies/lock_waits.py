@@ -1,6 +1,6 @@
-"""Asks PostgreSQL, MySQL and Redis, on a connection of its own, whether a request waits for another caller.
+"""Asks PostgreSQL, MySQL and Redis, on a separate connection, whether a request is waiting for another caller.
 
-The drivers of these servers are optional, so this speaks the little that it needs.
+The drivers of these servers are optional, so this module implements the small part of each protocol that it needs.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ def is_deadlock(exchange: Exchange) -> bool:
 
 
 class LockWaits:
-    """The side connection to one server. Without a user, it logs in as the application's, with no password."""
+    """A separate connection on which to ask one server which requests are blocked.
+
+    If no user is given, it logs in as the application's user, without a password.
+    """
 
     def __init__(
         self,
@@ -58,9 +61,10 @@ class LockWaits:
     async def waits(
         self, exchange: Exchange, opening: Sequence[Exchange], peers: Sequence[Sequence[Exchange]]
     ) -> bool:
-        """Tell whether a request without a reply waits for a lock or for data. Raises CannotAsk.
+        """Return whether an unanswered request is waiting for a lock or for data. Raises CannotAsk.
 
-        opening: the first exchanges of its connection. peers: those of all proxied connections to the server
+        opening: the first exchanges of the request's connection
+        peers:   the first exchanges of every proxied connection to the server
         """
         if self._is_refused:
             raise CannotAsk

@@ -92,15 +92,18 @@ class Network:
         return {link.name: link.facts() | doubts for link in links}
 
     def bypasses(self) -> list[str]:
-        """Return the ways around the links that were seen. Sites that know only the links' addresses have none."""
+        """Return the ways in which traffic was seen to bypass the links.
+
+        The list is empty in this class, because its sites know only the addresses of the links.
+        """
         return []
 
     def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
-        """Return {"doubt": why} if held or delayed bytes on these links prove no fault, else {}."""
+        """Return {"doubt": reason} if the held or delayed bytes on these links do not prove a fault, or else {}."""
         return {}
 
     async def delay(self, pairs: Sequence[Pair], extra_s: float, jitter_s: float) -> dict[str, Any]:
-        """Add to the links' own delay. Returns {}."""
+        """Set an extra delay and jitter on these links, in addition to their base delay. Return {}."""
         for pair in pairs:
             link = self._link(pair)
             link.extra_s, link.jitter_s = extra_s, jitter_s
@@ -109,7 +112,10 @@ class Network:
         return {}
 
     async def delayed(self, pairs: Sequence[Pair]) -> dict[str, Any]:
-        """Return {"a->b": {"delayed_bytes": int}} of the last delay. While it lasts, wait up to 2 s for a byte."""
+        """Return {"a->b": {"delayed_bytes": int}} for the most recent delay fault.
+
+        If the fault is still active, first wait up to 2 s until it has delayed a byte.
+        """
         links = [self._link(pair) for pair in pairs]
         deadline_s = time.monotonic() + self.seen_within_s
         while time.monotonic() < deadline_s:
@@ -122,7 +128,10 @@ class Network:
     async def delay_requests(
         self, pairs: Sequence[Pair], share: float, max_s: float, wait: bool
     ) -> dict[str, Any]:
-        """Return the facts of CanDelayRequests; with `wait`, when a request was delayed, or after 2 s."""
+        """Start to delay a share of the requests on these links, and return the facts of CanDelayRequests.
+
+        wait: whether to wait up to 2 s until a request has been delayed
+        """
         links = [self._link(pair) for pair in pairs]
         for link in links:
             if not link.request_delays:
@@ -139,8 +148,7 @@ class Network:
         return {link.name: {"delayed_requests": link.delayed_requests} for link in links}
 
     async def round_trips_ms(self, pairs: Sequence[Pair]) -> list[float | None]:
-        """Return each pair's round trip, measured with an echo server at the end of its links; None: no
-        answer came."""
+        """Return each pair's round-trip time to an echo server over the pair's links, or None if no answer came."""
         if self._echo is None:
             self._echo = await asyncio.start_server(_echo, "127.0.0.1", 0)
         address = self._echo.sockets[0].getsockname()

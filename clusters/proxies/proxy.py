@@ -34,9 +34,9 @@ _IP_BIND_ADDRESS_NO_PORT = 24
 
 
 class Connection:
-    """One connection that a site opened to another through the proxy: two flows, which share its fate.
+    """A proxied connection from one site to another. It has one Flow for each direction.
 
-    It obeys the cuts of the links that it runs over; the network calls `obey` whenever one begins or ends.
+    The cuts of its two links apply to it. The network calls `obey` whenever a cut begins or ends.
     """
 
     def __init__(
@@ -133,14 +133,14 @@ class Connection:
             self._loop.call_later(PARTING_S + self._round_trip_s, self.close)
 
     def send(self, side: Side, data: bytes) -> None:
-        """Add bytes of the tap to one direction."""
+        """Insert bytes that the tap has produced into one direction of the connection."""
         if flow := self._forward if side == "request" else self._backward:
             flow.take(data)
         else:
             self._early += data
 
     def resume(self, side: Side, data: bytes, fate: Fate | None) -> None:
-        """End the tap's hold on one direction, and go on with these bytes."""
+        """Resume a direction that the tap has held, and forward these bytes first."""
         if (flow := self._forward if side == "request" else self._backward) and not self._closed:
             flow.resume()
             self._go_on(flow, data, fate)
@@ -148,7 +148,7 @@ class Connection:
     # Opening.
 
     def _silenced(self) -> bool:
-        """Return whether packets are cut in either direction. A handshake needs both."""
+        """Return whether packets are cut in either direction, which would block a TCP handshake."""
         return "packets" in (self._there.cut, self._back.cut)
 
     def _dial(self) -> None:
@@ -156,7 +156,7 @@ class Connection:
         self._dialling = self._loop.create_task(self._connect())
 
     def _redial(self, sent: bytes) -> None:
-        """Dial again from 127.0.0.1, unseen by the caller."""
+        """Reconnect to the server from 127.0.0.1 and resend the caller's bytes, unnoticed by the caller."""
         assert self._backward and self._server
         self._on_refused()
         self._forget_timers()
@@ -238,11 +238,11 @@ class Connection:
             self._later(due_s, self._give_up_in_time)
 
     def _recover(self, flows: list[Flow]) -> None:
-        """Release flows when the sender's kernel would have retransmitted, or reset the connection if it
-        would have given up.
+        """Release held flows after a cut, at the time when the sender's kernel would have retransmitted.
 
-        A kernel retransmits when a timeout ends, or a round trip after new bytes arrived and showed what
-        was missing. benchmarks/link_recovery.py compares this with a real network.
+        If the kernel would have given up, reset the connection instead. A kernel retransmits when its timeout expires,
+        or one round trip after new bytes have shown the receiver what is missing. benchmarks/link_recovery.py compares
+        this model with a real network.
         """
         now_s, stalled_s = self._loop.time(), self._stalled_s()
         if stalled_s is None:
@@ -367,13 +367,15 @@ def prepare(end: socket.socket) -> None:
 
 
 def messages_only(cut: CutKind | None) -> CutKind | None:
-    """Return the cut for a connection that is still being opened, which only a cut of messages affects."""
+    """Return `cut` if it is a cut of messages, or else None. Only that kind affects a connection that is opening."""
     return cut if cut == "messages" else None
 
 
 def next_attempt_s(first_s: float, interval_s: float, now_s: float) -> float:
-    """Return the time of the next attempt, if the first was at first_s and the pauses are one, two, four …
-    intervals."""
+    """Return the time of the next attempt with exponential backoff.
+
+    The first attempt was at `first_s`. The first pause is `interval_s`, and each later pause is twice as long.
+    """
     at_s = first_s
     while at_s < now_s:
         at_s += interval_s

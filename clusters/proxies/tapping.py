@@ -23,7 +23,10 @@ class Tapping:
         return self._taps
 
     async def lose_messages(self, links: list[list[str]], fate: Fate, share: float, wait: bool) -> Facts:
-        """Return the facts of CanLoseReplies if the fate is "reset", and those of CanClose if it is "close"."""
+        """Start to lose a share of the messages on these links. With `wait`, wait briefly until one is lost.
+
+        Return the facts of CanLoseReplies if `fate` is "reset", and those of CanClose if it is "close".
+        """
         losing = [self._taps.losing.setdefault((a, b, fate), Losing(share, self._draws)) for a, b in links]
         for link in losing:
             link.faults += 1
@@ -66,7 +69,7 @@ class Tapping:
         return {"certificate": self._decryptor.authority.certificate}
 
     async def decrypt(self, links: list[list[str]]) -> None:
-        """End TLS on the new connections of these links."""
+        """Terminate TLS in the proxy for new connections on these links."""
         from crosswind.clusters.proxies.tls.tap import DecryptingTap
 
         self._taps.makers |= {(a, b): partial(DecryptingTap, self._decryptor) for a, b in links}
@@ -100,7 +103,7 @@ class Tapping:
         return {"number": number, "since": self._taps.logged}
 
     async def await_trap(self, number: int) -> Facts:
-        """Wait until a trap strikes, and return its hit; {} if the trap is removed before that."""
+        """Wait until a trap fires, and return the facts of the exchange that it hit; {} if it is removed first."""
         return await asyncio.shield(self._traps[number].hit)
 
     async def await_caller(self, number: int) -> Facts:

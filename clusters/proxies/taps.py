@@ -1,8 +1,9 @@
-"""Looks at the requests and replies of connections, and decides which of them a fault hits.
+"""Inspects the requests and replies of connections, and decides which of them a fault hits.
 
 A late reply is delivered when its caller sends the next request on that connection, cancels the request, or closes
-the connection. Each of these proves that it has given up. So does the same request on another connection, or a
-reply to a caller of its own; with concurrent calls, that can be another's.
+the connection. Each of these proves that the caller has given up. The caller also counts as having given up if it sends
+the same request on another connection, or replies to a request that it has received itself. With concurrent calls,
+these two signs may belong to a different call.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Wire(Protocol):
         """Add bytes to one direction."""
 
     def resume(self, side: Side, data: bytes, fate: Fate | None) -> None:
-        """End the hold on one direction, and go on with these bytes."""
+        """Resume a direction that was held, and forward these bytes first."""
 
 
 class Holder(Protocol):
@@ -78,7 +79,7 @@ class Holder(Protocol):
         """Take note of pieces before they pass."""
 
     def holds(self, piece: Piece) -> bool:
-        """Tell whether a piece must wait, with all behind it, until `Tap.go_on`."""
+        """Return whether a piece, and all pieces after it, must wait until `Tap.go_on` is called."""
 
     def leave(self, tap: Tap) -> None:
         """Stop holding a connection."""
@@ -86,13 +87,16 @@ class Holder(Protocol):
 
 @dataclass(slots=True)
 class Trap:
-    """A fault that waits for the nth exchange that matches `at`, on links (caller, server).
+    """A fault that fires at the nth exchange that matches `at`, on links given as (caller, server).
 
-    hit: {"label", "source", "target", "error"} once it has struck. release: ends what it does to the connection
-    polls: if given, the repeats of a poll do not count. after: exchanges count only once that trap has struck
-    before: strike at the request. is_silent: whether the connection that it struck is open, and gets no reply
-    gave_up: for a late reply, whether the caller gave up on it within late_s
-    struck: the exchange's number, and the side
+    hit:       resolves to {"label", "source", "target", "error"} when the trap fires
+    release:   ends the trap's effect on the connection
+    polls:     if given, repeats of a poll do not count
+    after:     another trap. Exchanges count only after that trap has fired
+    before:    whether to fire at the request, before the server has acted
+    is_silent: whether the connection that was hit is still open and gets no reply
+    gave_up:   for a late reply, whether the caller gave up on it within late_s
+    struck:    the number and the side of the exchange that was hit
     """
 
     kind: str
@@ -122,7 +126,7 @@ class Trap:
             self._repeats.add((entry["number"], entry["side"]))
 
     def sees(self, piece: Piece) -> Piece:
-        """Return the piece, or its turn if the trap is aimed at turns."""
+        """Return the piece to match: `piece.turn` if the trap targets turns (turns.py), or else `piece`."""
         return piece.turn if piece.turn and self.at in ("turn", "turn -> reply") else piece
 
     def strikes(self, link: Pair, piece: Piece) -> bool:
@@ -154,14 +158,17 @@ class Trap:
         return self.kind != "error-reply" or piece.error is not None
 
     def decide(self, *, gave_up: bool) -> None:
-        """Note whether the caller has given up, unless that is known already."""
+        """Record whether the caller has given up on a late reply. Only the first call has an effect."""
         if not self.gave_up.done():
             self.gave_up.set_result(gave_up)
 
 
 @dataclass(slots=True)
 class Losing:
-    """A link that loses a share of its messages. It always loses the first, so that a quiet link shows the fault."""
+    """A fault that loses a share of a link's messages.
+
+    The first message is always lost, so that the fault has an effect even on a link with little traffic.
+    """
 
     share: float
     rng: Random
@@ -175,12 +182,15 @@ class Losing:
 
 
 class Taps:
-    """The shared state of all taps of one cluster: the faults that wait, and the log.
+    """The state that all taps of one cluster share: the armed faults, and the log of exchanges.
 
-    naming: whether exchanges are parsed, which traps and the log need. kill: ends a node at once
-    losing: {(caller, server, what happens in place of a lost message): how often}
-    parsers: {server: a user's parser for its connections}. listeners: are told of each request and reply
-    open: the taps that name exchanges, until their connections end. asked: {caller: its last request}
+    naming:    whether exchanges are parsed. Traps and the log need that
+    kill:      kills a node at once
+    losing:    {(caller, server, what happens instead of a lost message): the fault, with its share}
+    parsers:   {server: a user's parser for its connections}
+    listeners: called with each request and reply
+    open:      the taps of the open connections whose exchanges are parsed
+    asked:     {caller: its last request}
     """
 
     def __init__(self, kill: Callable[[str], None], *, naming: bool) -> None:
@@ -198,7 +208,7 @@ class Taps:
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
     def tap(self, link: Pair, reset: Callable[[], None], wire: Wire) -> Tap:
-        """Return the tap for a new connection: an ordinary one, unless `makers` has the link."""
+        """Create the tap for a new connection, with the link's factory in `makers` if it has one."""
         return self.makers.get(link, Tap)(self, link, reset, wire)
 
     def lift_gate(self) -> None:
@@ -235,7 +245,10 @@ class Taps:
                 break
 
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
-        """Return the trap that strikes after a message that gets no reply, if any. Only then is that moment logged."""
+        """Return the trap that fires after a one-way message was sent, or None.
+
+        The moment after sending gets a log entry only if a trap fires.
+        """
         sent = replace(piece, data=b"", side="reply", label=f"{piece.label}{SENT}", error=None, turn=None)
         if trap := self._spring(link, sent):
             self.note(link, sent, "sent")
@@ -329,7 +342,7 @@ class Tap:
         return self._is_hit
 
     def sift(self, side: Side, data: bytes) -> tuple[bytes, Fate | None]:
-        """Return the bytes that pass, and what happens to the connection after them."""
+        """Apply the faults to incoming bytes. Return the bytes to forward, and what to do with the connection then."""
         if self._is_hit:
             return b"", None
         begins, self._asked = self._asked != (side == "request"), side == "request"
@@ -350,7 +363,10 @@ class Tap:
         return (b"", "hold") if side in self._held else self._drain(side)
 
     def _buffer(self, pieces: list[Piece]) -> list[Piece]:
-        """Keep back the start of a buffered request, and return it in one piece with the bytes that name it."""
+        """Return the pieces that are ready, but keep back the start of a buffered request that has no name yet.
+
+        The kept bytes are later returned in one piece with the bytes that give the request its name.
+        """
         if pieces and (start := self._buffered):
             first, self._buffered = pieces[0], None
             is_same = first.exchange is start.exchange
@@ -377,7 +393,7 @@ class Tap:
         return None if self._has_ended else self._taps.gate
 
     def note_fin(self) -> None:
-        """Note the caller's FIN. If it has asked nothing since the last reply, the connection was never idle."""
+        """Handle the caller's FIN. If the caller has sent no request since the last reply, log that it was not idle."""
         if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
             self._taps.amend(self.asked, "reply", then_idle=False)
 
@@ -452,10 +468,11 @@ class Tap:
 
 
 class _LateReply:
-    """A reply that is held until its caller uses the connection again, cancels, or closes it; at most for late_s.
+    """A reply that is held until the caller reuses the connection, cancels, or closes it, but at most for late_s.
 
-    A caller has also given up if it repeats the request on another connection, or answers a caller of its own.
-    The reply is still held then, since it does the most harm just after the next request.
+    The caller also counts as having given up if it repeats the request on another connection, or replies to a request
+    that it has received itself. In those cases the reply stays held, because it does the most harm just after the next
+    request on its connection.
     """
 
     def __init__(self, taps: Taps, trap: Trap, link: Pair, reply: Piece, let_go: Callable[[], None]) -> None:

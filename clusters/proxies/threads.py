@@ -18,9 +18,10 @@ class Threads:
         self._open: dict[str, int] = {}
 
     def activity(self, skipped: Collection[int]) -> dict[str, bytes] | None:
-        """Return how much each thread has run, or None if one runs now.
+        """Return {thread: its scheduler statistics}, or None if a thread is running now.
 
-        Two equal results mean that all slept in between. The trees of `skipped` are left out.
+        Two equal results mean that all threads slept between the calls.
+        skipped: the processes to leave out, together with their descendants
         """
         activity, queue, caller = {}, [it for it in self._roots if it not in skipped], os.getpid()
         for pid in queue:

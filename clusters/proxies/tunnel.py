@@ -13,7 +13,10 @@ Event = Literal["data", "fin", "reset", "full", "drained"]
 
 
 class Tunnel:
-    """One side of the tunnel. send(number, event, data) must make the other side `hear` that, in order."""
+    """One side of the tunnel.
+
+    send(number, event, data): must cause a call of `hear` with these arguments on the other side, in the same order
+    """
 
     def __init__(self, send: Callable[[int, Event, str], None]) -> None:
         self._send = send

@@ -1,7 +1,8 @@
 """Runs one node on a machine, with its disk and its end of the links.
 
-The lease is a timer of the kernel, which each beat sets anew. It kills this process whatever that is doing. Then the
-kernel removes the rules, the reaper kills the node, the disk unmounts itself, and guard.py removes the files.
+The agent's lease is a kernel timer that each heartbeat restarts. If the timer expires, it kills this process, even one
+that hangs. Then the kernel removes the network rules, the reaper kills the node, the disk unmounts itself, and guard.py
+removes the files.
 """
 
 from __future__ import annotations
@@ -152,7 +153,7 @@ class Agent(ProcessVerbs):
         return await call(self._token, caller, address, ports)
 
     async def callers(self) -> dict[str, str]:
-        """Stop listening. Result: {caller: the address that it came from}."""
+        """Close the listeners of `listen`, and return {caller: the source address of its connection}."""
         while self._greeters:
             self._greeters.pop().close()
         return self._callers
@@ -190,9 +191,10 @@ class Agent(ProcessVerbs):
         Path(path).unlink()
 
     async def log_files(self, directory: str, wanted: list[str], copies: Facts) -> Facts:
-        """Find the node's log files. copies: {file: the `mark` of the harness' copy}
+        """Return {file: [path for `get`, offset from which to fetch]} for the node's log files.
 
-        Result: {file: [where `get` can read it, from where the copy lacks it, or None if it lacks nothing]}.
+        The offset is None if the harness' copy is complete.
+        copies: {file: the `mark` of the harness' copy}
         """
         if self._disk:
             paths = {file: Path(at) for file, (at, _) in (await self._disk.wait_for("files")).items()}
@@ -318,7 +320,10 @@ def _read(path: Path, at: int) -> bytes:
 
 
 def _with_servers(path: str) -> str:
-    """Add the folders in which distributions keep servers. RabbitMQ's programs on PATH are only wrappers."""
+    """Return a PATH that also has the folders in which Linux distributions install servers.
+
+    RabbitMQ's own folder comes first, because its programs on the usual PATH are only wrappers.
+    """
     postgres = [*Path("/usr").glob("lib/postgresql/*/bin"), *Path("/usr").glob("pgsql-*/bin")]
     folders = ["/usr/lib/rabbitmq/bin", *path.split(":"), "/usr/local/sbin", "/usr/sbin", "/sbin"]
     return ":".join(
@@ -333,7 +338,10 @@ def _own_mounts() -> None:
 
 
 def _fails(step: Callable[[], object]) -> bool:
-    """Return whether a step fails. It runs in a child process, since namespaces cannot be left."""
+    """Run `step` in a child process, and return whether it raises or returns a true value.
+
+    The child is needed because a process cannot leave the namespaces that the step enters.
+    """
     if child := os.fork():
         return os.waitpid(child, 0)[1] != 0
     code = 1
@@ -344,7 +352,7 @@ def _fails(step: Callable[[], object]) -> bool:
 
 
 def _prepare_host(work: Path) -> str:
-    """Enter a new mount namespace and return "", if the node can have its own namespaces. Else return why not."""
+    """Return why the node cannot have its own namespaces. If it can, enter a new mount namespace and return ""."""
 
     def try_host() -> bool:
         _own_mounts()

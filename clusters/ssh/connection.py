@@ -40,7 +40,10 @@ CLEAN_WITHIN_S = 30.0
 
 
 def command(name: str) -> list[str]:
-    """Return the command that starts `sh` on a machine. A single word needs no quoting, whatever carries it."""
+    """Return the command that starts `sh` on a machine.
+
+    The remote command is a single word, so it needs no quoting, with `ssh` or with any replacement for it.
+    """
     try:
         words = shlex.split(os.environ.get(COMMAND_VARIABLE, "")) or ["ssh"]
     except ValueError as error:
@@ -53,12 +56,14 @@ def command(name: str) -> list[str]:
 
 
 class Connection:
-    """One machine. Its methods raise ClusterError, which names it.
+    """The connection to one machine. Its methods raise a ClusterError that names the machine.
 
-    on_exit(facts): the node has ended by itself. The time is the harness'
-    on_lost(error): the machine does not answer, or its agent has ended
-    on_moved():     its addresses have changed
-    facts:  the answer to `hello`. lost: why it is lost, or "". worst_lag_ns: its longest stall
+    on_exit(facts): called when the node has ended by itself. The time in the facts is on the harness' clock
+    on_lost(error): called when the machine does not answer, or its agent has ended
+    on_moved():     called when the machine's addresses have changed
+    facts:          the machine's answer to `hello`
+    lost:           why the machine is lost, or ""
+    worst_lag_ns:   the machine's longest stall
     """
 
     def __init__(self, machine: Machine, token: str) -> None:
@@ -122,7 +127,7 @@ class Connection:
             self._errors.close()
 
     async def ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Any:
-        """Send a request. As with a local supervisor, earlier exits are told before the answer."""
+        """Send a request, and return the answer. Earlier exits are reported first, as with a local supervisor."""
         answer = await self._ask(verb, timeout_s, **arguments)
         if self._untold_exits > 0:
             await self.catch_up()
@@ -246,7 +251,7 @@ class Connection:
 
 
 def _below(directory: Path, name: str) -> Path:
-    """Return the path of a file that a machine has named. A machine may write nowhere else."""
+    """Return the local path of a file that a machine names. Raises ClusterError if it is outside `directory`."""
     if name.startswith("/") or ".." in name.split("/"):
         raise ClusterError(f"a machine has sent the file {name!r}")
     return directory / name

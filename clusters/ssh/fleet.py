@@ -62,9 +62,10 @@ class Fleet:
         return {self.of[node].name: of for node, of in (await self.each(ask)).items()}
 
     async def meet(self, ports: Mapping[str, Collection[int]]) -> None:
-        """Have the harness and each machine dial all others, at the ports of their nodes, which must be free.
+        """Check that the harness and all machines can reach every node, and record their source addresses.
 
-        The addresses of SSH would not do: behind a jump host or address translation they are those of others.
+        The test connections use the nodes' ports, which must be free. The addresses of the SSH connections cannot be
+        used instead, because behind a jump host or NAT they belong to other machines.
         """
         self.dialled = await self.each(_dialled)
         for node, it in self.of.items():
@@ -104,9 +105,9 @@ class Fleet:
                 raise ClusterError(f"{it.name} is the machine of the harness; run the test from another one")
 
     def addresses(self, node: str) -> dict[str, list[str]]:
-        """Return {other node, or CLIENTS: all addresses from which its packets may arrive at a node}.
+        """Return {other node, or CLIENTS: all source addresses that its packets may have when they arrive at `node`}.
 
-        Left out are those that several machines have for themselves, such as that of Docker's bridge.
+        Interface addresses that several machines have, such as the address of Docker's bridge, are left out.
         """
         owners = Counter(address for it in self.of.values() for address in it.addresses)
         seen = {CLIENTS: self.of[node].facts["ssh_from"], **self._callers[node]}
@@ -133,7 +134,10 @@ class Fleet:
 
 
 async def every(steps: Iterable[Awaitable[T]]) -> list[T]:
-    """Wait for all steps, and only then raise the first error: none may go on behind the caller's back."""
+    """Run all steps concurrently, and return their results.
+
+    The first error is raised only after all steps have ended, so that none keeps running unnoticed.
+    """
     done = await asyncio.gather(*steps, return_exceptions=True)
     for error in done:
         if isinstance(error, BaseException):
@@ -142,7 +146,10 @@ async def every(steps: Iterable[Awaitable[T]]) -> list[T]:
 
 
 def refusal(lacks: Mapping[str, Mapping[str, str]], needed: Sequence[str]) -> str:
-    """Return a line about the first needed ability that a machine lacks, or "". lacks: {machine: {ability: why}}"""
+    """Return a line about the first needed ability that some machine lacks, or "" if none is lacking.
+
+    lacks: {machine: {ability: why the machine lacks it}}
+    """
     said = (
         f"{name} does not allow {ABILITIES[it]}: {of[it]}"
         for it in needed

@@ -76,7 +76,7 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
 
 
 def _empty(work: Path) -> None:
-    """Kill what is left of the node, and remove its files. Those of a disk go when its process has ended."""
+    """Kill the node's remaining processes, and remove its files. A disk's files vanish when the disk's process ends."""
     deadline_s = time.monotonic() + FREE_WITHIN_S
     while work.exists() and time.monotonic() < deadline_s:
         kill_nodes_in(work)

@@ -39,7 +39,10 @@ def addresses() -> list[str]:
 
 
 def usual(reached_at: str) -> str:
-    """Return the IPv4 address at which SSH arrived, or else that of the default route, or else any; "" if none."""
+    """Return this machine's main IPv4 address, or "" if it has none.
+
+    The first choice is the address at which SSH arrived, then the address of the default route, and then any other.
+    """
     own, routed = [address for address in addresses() if ":" not in address], ""
     with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect(("192.0.2.1", 9))  # only looks the route up

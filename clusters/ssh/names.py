@@ -14,7 +14,7 @@ HOSTS = Path("/etc/hosts")
 
 
 def own_mounts() -> bool:
-    """Give this thread, and those that it starts from now on, mounts of their own. Return whether it may."""
+    """Move this thread, and the threads that it starts later, into a new mount namespace. Return whether it worked."""
     try:
         namespaces.unshare(namespaces.MOUNTS)
     except OSError:

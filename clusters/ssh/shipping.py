@@ -1,4 +1,4 @@
-"""Makes a command that was written at the harness fit a machine, and sends the files that it needs there."""
+"""Adapts the paths in a command to a remote machine, and sends the files that the command needs there."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ _LONGEST_NAME = 255
 
 
 class Shipping:
-    """The files for one machine.
+    """Sends files to one machine.
 
-    directory: the cluster's, which has the same path there. required: `requires` of the system and its roles
+    directory: the cluster's directory, which has the same path on the machine
+    required:  the `requires` of the system and its roles
     """
 
     def __init__(self, machine: Connection, directory: Path, required: Collection[str]) -> None:
@@ -39,7 +40,10 @@ class Shipping:
     async def prepare(
         self, outbox: Path, argv: Sequence[str], env: Mapping[str, str]
     ) -> tuple[list[str], dict[str, str]]:
-        """Send what is new in the node's directory here, and the files that a command names. Return the command."""
+        """Send the files that a command needs to the machine, and return (argv, env) with the machine's paths.
+
+        These are the new files in `outbox`, the node's local directory, and the files that the command names.
+        """
         env = _without_ours(env)
         folders = [
             it for it in env.get("PYTHONPATH", "").split(os.pathsep) if it[:1] == "/" and Path(it).is_dir()
@@ -74,7 +78,7 @@ class Shipping:
         return [*map(fit, argv)], env
 
     def forget(self, outbox: Path) -> None:
-        """Empty the node's directory here, after that on the machine was emptied."""
+        """Empty the node's local directory. Call this after its directory on the machine was emptied."""
         for path in sorted(self._written(outbox), reverse=True):
             self._sent.pop(path, None)
             path.rmdir() if path.is_dir() and not path.is_symlink() else path.unlink()
@@ -112,7 +116,7 @@ class Shipping:
 
 
 def _paths_in(text: str) -> Iterator[str]:
-    """Yield the parts of a text that may be absolute paths. A name may contain spaces, so each end is tried."""
+    """Yield the substrings that may be absolute paths. A path may contain spaces, so every possible end is tried."""
     for begin in re.finditer(f"{_BEGIN}/", text):
         for end in re.compile(_END).finditer(text, begin.end()):
             folder, _, name = (path := text[begin.start() : end.start()]).rpartition("/")

@@ -98,14 +98,17 @@ class Described(ABC):
 
     @classmethod
     def offers(cls, system: Any) -> frozenset[str]:
-        """Return what the cluster supports for this system, of CAPABILITIES in nemesis/nemesis.py."""
+        """Return the capabilities (CAPABILITIES in nemesis/nemesis.py) that the cluster has for this system."""
         said = Description.of(system)
         has = {"user-code": True, "elections": said.has_leaders, "maintenance": said.has_actions}
         return cls.capabilities | {capability for capability in has if has[capability]}
 
     @classmethod
     def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
-        """Return the system's nodes: these, unless its roles decide. Raises ClusterError."""
+        """Return the system's layout, with the names in `nodes` unless roles define the nodes.
+
+        Raises ClusterError.
+        """
         has_names = Description.of(system).way in ("start", "nodes")
         return Layout.of_nodes(system, nodes) if has_names else Layout.of_roles(system)
 
@@ -119,9 +122,9 @@ class Described(ABC):
     async def still_harmed(self) -> list[str]: ...
 
     async def last_members(self) -> Facts:
-        """Wait until the nodes list the same members again, if these were changed; else return {}.
+        """Wait until all nodes list the same members again. Return {} if the membership was never changed.
 
-        Facts: {"members": {node: its list, or None}, "for_s": the longest wait, "time_ns": its end}.
+        Facts: {"members": {node: its list, or None}, "for_s": the time limit, "time_ns": when the wait ended}.
         """
         return {}
 
@@ -138,7 +141,7 @@ class Described(ABC):
         await self.logs.read(nodes, ended=True)
 
     def node(self, name: str) -> Node:
-        """Return a node with the addresses that lead past all links."""
+        """Return a node with its direct addresses, which bypass all links."""
         return self._direct[name]
 
     def for_clients(self, name: str) -> Node:
@@ -181,7 +184,10 @@ class Described(ABC):
         return self._of_node[name].leads is not None
 
     async def recover(self, down: Callable[[], Collection[str]]) -> None:
-        """Call the system's `recover`, if it has one, until it succeeds. down: returns the silenced nodes"""
+        """Call the system's `recover`, if it has one, until it succeeds.
+
+        down: returns the nodes to pass to `recover` with `up=False`
+        """
 
         async def recovered(recover: Hook) -> bool:
             nodes = [replace(node, up=node.name not in down()) for node in self._as_peers()]
@@ -259,7 +265,10 @@ class Described(ABC):
             return describe(error)
 
     async def unsettled(self) -> str:
-        """Wait for the system's `settled`, if it has one. Return why it did not come in time; "" if it did."""
+        """Wait until the system's `settled` returns true, if it has that method.
+
+        Return "" on success, or a message after the timeout.
+        """
         if (settled := self.description.settled) is None:
             return ""
         within_s, last = 4 * self.options.catch_up_s, ""
@@ -296,7 +305,7 @@ class Described(ABC):
         )
 
     def _turn(self, refused: str) -> str:
-        """Return the node to ask after one that refused: the leader, or else the next."""
+        """Return the node that a client tries after `refused`: the leader if that is another node, else the next."""
         served, leader = self.layout.served, self._serving_leader()
         return leader if leader and leader != refused else served[(served.index(refused) + 1) % len(served)]
 
@@ -304,8 +313,10 @@ class Described(ABC):
         return self._leader if self._leader in self.layout.served and not self._sharded else None
 
     async def statuses(self) -> dict[str, Facts]:
-        """Return the status of each node that answers. The harness numbers leaders by itself, as terms; these are
-        not the system's own."""
+        """Return the status of each node that answers.
+
+        The terms in the statuses are not the system's own. The harness makes them up by counting new leaders.
+        """
         answers = await asyncio.gather(*map(self._look, self.nodes))
         said = {}
         for name, leads in zip(self.nodes, answers, strict=True):
@@ -328,7 +339,7 @@ class Described(ABC):
         return said
 
     async def _look(self, name: str) -> bool | None:
-        """Return whether a node leads; None: it does not answer."""
+        """Return whether a node is a leader, or None if the node does not answer."""
         ask = self._of_node[name].leads or accepts
         try:
             async with asyncio.timeout(self._ask_timeout_s):
@@ -340,14 +351,17 @@ class Described(ABC):
             return None
 
     async def leader(self) -> str | None:
-        """Return the node that leads; of several that say so, the one that began last. Draw one where
-        several always lead, and any node in a system without leaders."""
+        """Return the current leader. If several nodes claim to lead, return the one that became leader last.
+
+        In a system that always has several leaders, choose one of them at random. In a system without leaders, choose
+        any node.
+        """
         return await self.leader_among(self.nodes)
 
     async def leader_among(self, nodes: Sequence[str]) -> str | None:
-        """Return a leader as `leader` does, but prefer these nodes where several nodes lead.
+        """Return a leader as `leader` does, but prefer one of `nodes` in a system that has several leaders.
 
-        The choice is limited to these nodes if one of them leads, or led at the start.
+        The choice is limited to `nodes` if one of them leads now, or led at the start.
         """
         if not self.has_leader:
             return self._draws.choice(self.nodes)
@@ -359,8 +373,10 @@ class Described(ABC):
         return self._draws.choice(leaders) if leaders else None
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
-        """Return (leader, term) once a node leads in a later term than that; None if none does in time, which
-        is at least as long as a failover takes, unless within_s is 0."""
+        """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout.
+
+        Unless `within_s` is 0, the timeout is at least as long as a failover takes.
+        """
         patience_s = max(within_s, self.leader_deadline_s) if within_s else 0.0
         return await elections.elected(self.statuses, after_term, patience_s)
 

@@ -76,9 +76,10 @@ class Decryption:
 
     @contextlib.asynccontextmanager
     async def starting(self, nodes: Mapping[str, Node], external: Mapping[str, str]) -> AsyncIterator[None]:
-        """Decrypt the roles' links during a block that starts them, and the test's own after it.
+        """Decrypt the links between nodes from the start of a `with` block, and the test's links from its end.
 
-        `ready` and `prepare` thus see the real certificates. external: {a server that runs already: its host}
+        The block starts the nodes. Because of this order, `ready` and `prepare` see the real certificates.
+        external: {a server that is already running: its host}
         """
         if not self.links:
             yield
@@ -101,9 +102,10 @@ class Decryption:
         await self._ask("decrypt", links=[*self.links])
 
     async def check(self) -> list[str]:
-        """Raise NotDecrypted if a link cannot be decrypted. That error explains any other, and replaces it.
+        """Return a sentence for each sign that a peer may have refused the proxy.
 
-        Otherwise return a sentence for each sign that a peer may have refused the proxy.
+        Raises NotDecrypted if a link cannot be decrypted. That exception replaces any error that is being handled,
+        because it explains that error.
         """
         said: Facts = {}
         with contextlib.suppress(ClusterError):  # the cluster reports the end of its supervisor
@@ -115,11 +117,11 @@ class Decryption:
 
     @cached_property
     def file_for_client(self) -> str:
-        """Return a file with the authority and the roots of this process."""
+        """Return the path of a CA bundle with the cluster's authority and the root certificates of this process."""
         return self._bundle(_roots("SSL_CERT_FILE", os.environ, Path.cwd()))
 
     def environment(self, node: str, given: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables by which a node trusts the authority as well as the roots that it had."""
+        """Return the environment variables that make a node trust the cluster's CA in addition to its usual CAs."""
         if all(caller != node for caller, _ in self.links):
             return {}
         before, directory = {**inherited_environment(), **given}, self._directory / node
@@ -137,7 +139,7 @@ class Decryption:
 
 
 def _roots(variable: str, environment: Mapping[str, str], directory: Path) -> list[Path]:
-    """Return the files and folders whose roots the readers of a variable trust in this environment."""
+    """Return the files and folders of CA certificates that a program trusts if it reads this environment variable."""
     if environment.get(variable):
         return [directory / environment[variable]]
     if variable == _EXTRA:

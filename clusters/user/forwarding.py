@@ -15,7 +15,10 @@ from crosswind.system.interface import Address
 
 
 def bind_published(service: str, port: int) -> list[socket.socket]:
-    """Return listeners for all that `localhost` may mean. Raises ClusterError, without a call, if the port is held."""
+    """Return listeners on this port of 127.0.0.1 and, if the machine has IPv6, of ::1.
+
+    Raises ClusterError if the port is in use. It does not connect to the program that uses the port.
+    """
     with contextlib.ExitStack() as undo:
         listeners = []
         for family, host in {socket.AF_INET: "127.0.0.1", socket.AF_INET6: "::1"}.items():
@@ -51,7 +54,7 @@ class Forwarding:
         self._addresses: dict[tuple[str, int, bool], Address] = {}
 
     async def publish(self, node: str, port: int, at: int) -> None:
-        """Lead a port of localhost to one of a node, over the client's link. Raises ClusterError."""
+        """Forward the localhost port `at` to a node's port, over the client's link. Raises ClusterError."""
         for listener in bind_published(node, at):
             server = await self._serve(listener, node, port, direct=False)
             self._published.setdefault(at, []).append((listener, server))
@@ -65,7 +68,7 @@ class Forwarding:
         return listeners
 
     async def address(self, node: str, port: int, *, direct: bool) -> Address:
-        """Return an address that leads to a node's port. direct: past the client's link"""
+        """Return a local address that forwards to a node's port. With `direct`, it bypasses the client's link."""
         if (key := (node, port, direct)) not in self._addresses:
             listener = socket.create_server(("127.0.0.1", 0))
             self._addresses[key] = Address(f"127.0.0.1:{listener.getsockname()[1]}")

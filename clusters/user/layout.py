@@ -36,7 +36,7 @@ class Layout:
 
     @classmethod
     def of_roles(cls, system: Any) -> Layout:
-        """Lay out a system whose `roles` each say how to start their nodes. Raises ClusterError."""
+        """Return the layout of a system whose `roles` each define and start their nodes. Raises ClusterError."""
         system = Description.of(system)
         if not system.parts:
             raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")
@@ -53,8 +53,9 @@ class Layout:
 
     @classmethod
     def of_nodes(cls, system: Any, nodes: Sequence[str], services: Mapping[str, str] | None = None) -> Layout:
-        """Lay out nodes that have their names. `roles` may group them, and `ports` may differ by role.
+        """Return the layout for a given list of node names.
 
+        The system's `roles` may group the nodes, and its `ports` may differ by role.
         services: {node: its role, unless `roles` gives it another}
         """
         system = Description.of(system)

@@ -90,7 +90,8 @@ class Members(Roles):
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Remove a node from the membership, wait for the other nodes to agree, and kill it.
 
-        A node that cannot leave while it runs, since others have only just come back, is killed first.
+        The system may refuse to remove a running node, because other nodes have only just come back. In that case the
+        node is killed first.
         """
         before = await self._members()
         self._listing |= before.keys()
@@ -112,7 +113,7 @@ class Members(Roles):
     async def add_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Add a removed node again, with an empty disk, and wait for all nodes to agree.
 
-        A new member may end by itself if it finds no other; then it is started again.
+        A new member may exit if it cannot find another member. It is then started again.
         """
         removed = (await self.remove_node(name, disturbed))[name]  # nothing happens if it has left already
         await self._start_over(name, joins=True)
@@ -152,7 +153,10 @@ class Members(Roles):
         return {name: facts}
 
     async def last_members(self) -> Facts:
-        """A node may forget a change long after it has agreed to it, such as at its next start."""
+        """Wait until all nodes list the same members, and return their final lists.
+
+        This last check is needed because a node may forget a change long after agreeing to it, such as at a restart.
+        """
         if not self._listing or self._removed:
             return {}
         asked, within_s = sorted(self._listing - self.damaged_nodes()), self.options.catch_up_s
@@ -204,7 +208,10 @@ class Members(Roles):
 
 
 class _Agreement:
-    """The wait until all nodes list the same members. Only time in which no other fault is in force counts."""
+    """Tracks the wait until all nodes list the same members.
+
+    Time counts towards the timeout only while no other fault is active.
+    """
 
     def __init__(self, within_s: float, disturbed: Callable[[], bool]) -> None:
         self._within_s, self._disturbed = within_s, disturbed

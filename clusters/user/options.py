@@ -81,10 +81,10 @@ class Options:
         _ = self.uncertain, self.failed
 
     def timeout_of(self, method: str) -> float:
-        """Return how long to wait for a client's method.
+        """Return the timeout for a method of the client.
 
-        A dequeue that the harness gave up on could still acknowledge an element, which would then look lost. So
-        where no loss is excused, a dequeue outlasts the longest fault.
+        A dequeue that has timed out could still acknowledge an element, which would then look lost. So if the queue
+        promises to lose nothing, the timeout of a dequeue is longer than the longest fault.
         """
         if method == "dequeue" and self.delivery in (AT_LEAST_ONCE, EXACTLY_ONCE):
             return self.timeout_s + max(30.0, 20 * (self.failover_s or 0))
@@ -119,7 +119,10 @@ def _exceptions(name: str, value: Any) -> tuple[type[Exception] | str, ...]:
 
 @cache
 def _imported(name: str, kinds: tuple[type[Exception] | str, ...]) -> tuple[type[Exception], ...]:
-    """Replace names such as "mydb.Error" by classes. With names, a file loads although its library is missing."""
+    """Return the exception classes, after importing those that are given by a name such as "mydb.Error".
+
+    Names allow the user's file to load even if the library is not installed.
+    """
     found = []
     for kind in kinds:
         try:

@@ -130,7 +130,10 @@ class Roles(Described, Supervised):
         return list(self._places.values())
 
     async def statuses(self) -> dict[str, Facts]:
-        """Return the nodes' statuses with the sizes of their logs, by which a report finds the lines of a moment."""
+        """Return the nodes' statuses, with the current sizes of their logs.
+
+        A report uses the sizes to find the log lines that were written at a given time.
+        """
         said = await super().statuses()
         return {
             name: of | {"logs": self._outputs[name].sizes() | self.logs.sizes(name)}
@@ -154,7 +157,7 @@ class Roles(Described, Supervised):
         return {role: [name for name in nodes if self.roles[name] == role] for role in self.roles.values()}
 
     def _seen_by(self, role: str) -> list[Node]:
-        """Return the nodes for a role's methods. A role that is a whole system by itself sees only its own."""
+        """Return the nodes to pass to a role's methods: all nodes, or only the role's own if it has its own Client."""
         is_whole = role in self.description.parts and self.description.parts[role].Client is not None
         return [node for node in self._places.values() if node.role == role or not is_whole]
 
@@ -194,7 +197,7 @@ class Roles(Described, Supervised):
             self._fail(ClusterError(f"{name} cannot be started again: {describe(error)}"))
 
     async def _take_down(self, nodes: Sequence[str]) -> None:
-        """Keep the nodes from being restarted, after a restart that is under way."""
+        """Wait for any restart of these nodes that is in progress, and then prevent further automatic restarts."""
         self._expect_ours(nodes)
         if under_way := [self._restarting[name] for name in nodes if name in self._restarting]:
             await asyncio.wait(under_way)
@@ -298,7 +301,10 @@ class Roles(Described, Supervised):
         return subprocess.CompletedProcess(list(argv), code, stdout, stderr)
 
     async def _execute(self, name: str, argv: Sequence[str], files: Path, timeout_s: float) -> int | None:
-        """Return the exit code of a command, or None if its time was up. files: has its input, and gets its output"""
+        """Run a command for a node, and return its exit code, or None after the timeout.
+
+        files: the directory that has the command's input and gets its output
+        """
         how = await self._placed(name, argv) | {"env": inherited_environment(), "directory": str(files)}
         return cast("int | None", await self._ask("run", timeout_s=timeout_s + 15, within_s=timeout_s, **how))
 

@@ -28,9 +28,10 @@ def checked(said: object, node: str) -> Start:
 
 
 def command_of(how: Start, *, first: bool, is_root: bool | None = None) -> list[str]:
-    """Return the whole command. The setup is a part of it, so it has the node's user, disk and logs.
+    """Return the full command that starts a node.
 
-    is_root: whether root starts it; None: as this process
+    At the first start the command includes the setup, so that the setup has the node's user, disk and logs.
+    is_root: whether root will run the command. None means the user of this process
     """
     command = [str(word) for word in how.command]
     if first and how.setup:
@@ -53,7 +54,7 @@ class Output:
         self.begin({})
 
     def begin(self, sizes: Mapping[str, int]) -> None:
-        """Look only at what follows these sizes."""
+        """Ignore the output of earlier starts. `sizes` gives the size of each log before the current start."""
         self._read, self._shown = dict(sizes), False
 
     def sizes(self) -> dict[str, int]:

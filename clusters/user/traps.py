@@ -36,7 +36,7 @@ class Traps:
         return said["number"], said["since"]
 
     async def hit(self, number: int) -> Facts:
-        """Return {"label", "source", "target", "error"} when the trap strikes, or {} when it is removed."""
+        """Wait until a trap fires, and return {"label", "source", "target", "error"}; {} if it is removed first."""
         return await self._ask("await_trap", timeout_s=math.inf, number=number)
 
     async def remove(self, number: int) -> None:
@@ -55,11 +55,11 @@ class Traps:
         return bool((await self._ask("is_silent", number=number))["silent"])
 
     async def hold_steps(self, workers: Sequence[str], servers: Mapping[str, tuple[str, int]]) -> None:
-        """Hold each request from now on. The threads of this process count among those that must come to rest."""
+        """Hold each request from now on. Between two steps, the threads of this process must become idle too."""
         await self._ask("hold_steps", workers=list(workers), servers=dict(servers), pid=os.getpid())
 
     async def advance(self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float) -> Facts:
-        """Release a step or several, and return the state of all when nothing moves any more."""
+        """Release held requests, wait for the system to become idle, and return the state of all requests."""
         return await self._ask("advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s)
 
     async def free_steps(self) -> int:

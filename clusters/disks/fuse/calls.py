@@ -63,5 +63,8 @@ def is_mkstemp(create: memoryview) -> bool:
 
 
 def point_of(call: str) -> str:
-    """Return a call's most revealing crash point: before data is written, or after a name has changed."""
+    """Return the crash point of a call that is most likely to reveal a bug.
+
+    The point is before the call for a write, a sync or an allocation, and after it for other calls, such as a rename.
+    """
     return f"{'before' if call.startswith(('write', 'sync', 'allocate')) else 'after'} {call}"

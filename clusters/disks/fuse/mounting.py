@@ -25,8 +25,8 @@ CONFINED = "AppArmor may allow it only below your home directory, /tmp, /mnt or 
 class Way(Protocol):
     """A backend that mounts a file system. The methods raise OSError or ClusterError.
 
-    is_private: only processes that join this one's namespaces see the files. Nothing is left behind when all
-        have ended, however they end
+    is_private: whether the files are visible only to processes that join the namespaces of this process. Such a mount
+        disappears with the last of these processes, even if they are killed
     """
 
     is_private: bool
@@ -94,8 +94,9 @@ class Helped:
 def find_way(directory: Path, *, private: bool) -> Way:
     """Return the first backend that can mount this directory.
 
-    private: if possible, only processes that join see the files; otherwise all processes of this user do
-    Raises ClusterError, which says why there is none and what to do.
+    private: if true, prefer a mount that only the processes in its namespace see. Otherwise all processes of this
+        user see the files
+    Raises ClusterError, with the reason and the remedy, if no backend works.
     """
     if not sys.platform.startswith("linux"):
         raise ClusterError("this needs Linux, or a container or virtual machine with it")
@@ -117,7 +118,10 @@ def find_way(directory: Path, *, private: bool) -> Way:
 
 
 def _refusal(directory: Path, *, private: bool) -> str:
-    """Return why Direct does not work, or "". A child process tries, since namespaces cannot be left."""
+    """Try to mount with the Direct backend, and return why that fails, or "" if it works.
+
+    The attempt runs in a child process, because a process cannot leave the namespaces again.
+    """
     ours, theirs = os.pipe()
     child = os.fork()
     if child == 0:
@@ -137,8 +141,11 @@ def _refusal(directory: Path, *, private: bool) -> str:
 
 
 def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
-    """Unmount disks of this user whose process was killed, or of all users for root; return where they were.
-    lives(directory): whether a disk still answers."""
+    """Unmount the disks whose process was killed, and return their directories.
+
+    Root unmounts the disks of all users. Other users unmount only their own.
+    lives(directory): returns whether the disk's process still answers
+    """
     removed, uid = [], os.geteuid()
     for line in Path("/proc/self/mounts").read_text(encoding="utf-8").splitlines():
         _, directory, kind, options, *_ = line.split()
@@ -167,7 +174,10 @@ def enter_new_namespaces() -> None:
 
 
 def needs_user_namespace() -> bool:
-    """Return whether mounting needs a new user namespace. It does not for root, or on hosts, which have one already."""
+    """Return whether mounting needs a new user namespace.
+
+    Root needs none. Neither does a process on a host of netns/hosts/, which is already in a user namespace.
+    """
     return os.geteuid() != 0 and not namespaces.has("sys_admin")
 
 

@@ -51,12 +51,12 @@ Who = tuple[int, int]
 
 
 class Server:
-    """Serves one tree. Its public methods may be called from any thread.
+    """The FUSE server of one file tree. Its public methods may be called from any thread.
 
-    bug:     a mistake of ours that ended the disk, as a traceback
-    watched: damage, of which we want to know whether a program sees it
-    lacked:  what programs have asked for, and this disk does not support
-    is_used: whether a program has looked at the files, or changed them, since they were mounted
+    bug:     the traceback of an internal error that has ended the disk
+    watched: the injected damage for which the server records whether a program accesses it
+    lacked:  the unsupported features that programs have asked for
+    is_used: whether a program has read or changed the files since they were mounted
     hears_syncs: whether sync() and syncfs() are passed on to this disk (syncs.py)
     """
 

@@ -69,7 +69,7 @@ def _value(node: Node, name: bytes) -> bytes:
 
 
 def _fitted(answer: bytes, body: memoryview) -> bytes:
-    """Return the answer, or only its size if the caller has given no room."""
+    """Return the answer, or only its size if the caller's buffer has size 0. Raises ERANGE if it does not fit."""
     (room,) = protocol.GETXATTR.unpack_from(body)
     if 0 < room < len(answer):
         raise OSError(errno.ERANGE, "")

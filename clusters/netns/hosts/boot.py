@@ -54,9 +54,9 @@ class Host:
 
     @staticmethod
     def number_from(pid: int) -> None:
-        """Make the host's next pids start after `pid`.
+        """Make the next pids in the host's pid namespace start after `pid`.
 
-        Otherwise every node has pid 2, and old pid files name running processes.
+        Otherwise every node would have pid 2, and stale pid files would refer to running processes.
         """
         with contextlib.suppress(OSError):
             Path("/proc/sys/kernel/ns_last_pid").write_text(str(pid))
@@ -80,7 +80,10 @@ def _show_interfaces() -> None:
 
 
 def _empty(place: Path) -> None:
-    """Replace a directory by one in memory that has only its folders, such as /run/postgresql, as after a boot."""
+    """Mount a tmpfs over a directory, and create its subfolders again, such as /run/postgresql.
+
+    The directory then looks as it does after a boot.
+    """
     with os.scandir(place) as entries:
         folders = [entry.path for entry in entries if entry.is_dir(follow_symlinks=False)]
     resolver = RESOLVER.resolve()  # systemd keeps it in /run
@@ -95,8 +98,10 @@ def _empty(place: Path) -> None:
 
 
 def _own_tmp(own: Path) -> None:
-    """Give the host its own /tmp, since servers put sockets and locks with fixed names there. It still shows the
-    machine's files and folders, which may be the test's."""
+    """Give the host its own /tmp, because servers create sockets and locks with fixed names there.
+
+    The files and folders in the machine's /tmp stay visible, because they may belong to the test.
+    """
     own.mkdir(parents=True, exist_ok=True)
     own.chmod(0o1777)
     machines = os.open(TMP, os.O_RDONLY)

@@ -26,7 +26,10 @@ _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
 
 
 def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:
-    """Return the command that runs a program on a new clients' host. A child ends with the calling thread."""
+    """Return the command that runs a program on a new clients' host.
+
+    as_child: whether the program is killed when the calling thread ends
+    """
     return [sys.executable, "-P", "-m", __name__, str(os.getpid() if as_child else 0), *program]
 
 
@@ -62,7 +65,7 @@ def new_network() -> None:
 
 
 def overlay(files: Mapping[Path, str]) -> None:
-    """Give those of the files that exist another content, in this mount namespace only."""
+    """Replace the content of files in this mount namespace only. Files that do not exist are skipped."""
     existing = [path for path in files if path.exists()]
     namespaces.mount("tmpfs", "/tmp")
     for path in existing:

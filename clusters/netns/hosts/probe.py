@@ -1,4 +1,7 @@
-"""Finds out whether this machine allows hosts, by making one: some machines refuse only the last step."""
+"""Tests whether this machine allows a node to have its own namespaces (a "host").
+
+The test creates a complete host, because some machines refuse only the last step.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ _EXPLAINED = 3
 
 @cache
 def refusal() -> str:
-    """Return in one line why there can be no hosts here, and the remedy; "" if there can."""
+    """Return why this machine cannot give nodes their own namespaces, with the remedy, in one line; "" if it can."""
     if sys.platform != "linux":
         return f"hosts need Linux; use a virtual machine, or Docker with `{IN_DOCKER}`"
     if client_host.is_inside():

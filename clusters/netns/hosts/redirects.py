@@ -21,15 +21,15 @@ EVERY_PORT = 0
 
 
 def stand_in(caller: str) -> str:
-    """Return the loopback address from which a relay dials for a caller."""
+    """Return the loopback source address that a relay uses when it connects on behalf of this caller."""
     return f"127.{caller.partition('.')[2]}"
 
 
 def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
-    """Add the rules to this thread's host. Raises OSError.
+    """Add the redirect rules to this thread's network namespace. Raises OSError.
 
-    ports:   {a server's port, or EVERY_PORT: its relay's}. While no server listens, the kernel refuses connections
-    callers: the addresses that the server sees in place of their stand-ins
+    ports:   {a server's port, or EVERY_PORT: its relay's port}. While no server listens, connections are refused
+    callers: the callers' real addresses, which the server sees instead of the relay's `stand_in` addresses
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (number, priority) in CHAINS.items():

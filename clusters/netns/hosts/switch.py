@@ -90,7 +90,7 @@ class Switch:
             self._held.append(claim.detach())
 
     def _hold(self, file: str = "ns/net") -> int:
-        """Keep a file of this thread open, and return its descriptor. That keeps a namespace alive."""
+        """Open a file in /proc/thread-self, and return its descriptor. The open file keeps its namespace alive."""
         self._held.append(os.open(f"/proc/thread-self/{file}", os.O_RDONLY))
         return self._held[-1]
 
@@ -136,7 +136,7 @@ def _configure(number: int, others: Sequence[int]) -> None:
 
 
 def _unplug() -> None:
-    """Remove the interface of the clients' host. The kernel would do it too late for the next cluster."""
+    """Remove the interface of the clients' host. The kernel would remove it too, but too late for the next cluster."""
     from pyroute2 import IPRoute
 
     for index, name in socket.if_nameindex():

@@ -1,7 +1,7 @@
-"""Watches for Unix sockets between hosts. One in a directory that all hosts see leads around the network.
+"""Watches for Unix sockets between hosts. A socket in a directory that all hosts share bypasses the network.
 
 The kernel lists both ends of a connection in the caller's network namespace, one of them with the listener's path.
-A connection that lasts is always seen, a short one only by chance.
+Sampling always sees a long-lived connection, but sees a short one only by chance.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class UnixSockets:
         self.seen: dict[str, str] = {}
 
     async def watch(self) -> None:
-        """Look until cancelled."""
+        """Sample the hosts' Unix sockets repeatedly until this task is cancelled."""
         while True:
             began_s = time.thread_time()
             self.look()

@@ -10,7 +10,7 @@ from crosswind.clusters.netns.shaper.verbs import Shaper
 
 
 def _crash(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """End at once: a shaper that went on after an error could cut links unnoticed."""
+    """Print an unhandled error and exit at once. A shaper that kept running could cut links unnoticed."""
     os.write(2, f"{context.get('exception') or context['message']!r}\n".encode())
     os._exit(1)
 

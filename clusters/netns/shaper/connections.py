@@ -38,8 +38,10 @@ class Connections:
     def reset(
         self, peers: Collection[str], spared: Collection[tuple[int, int]] = ()
     ) -> Iterator[tuple[str, int]]:
-        """End the connections with these addresses, which get a reset, but for those between two spared ports.
-        Yield the address of each, and how many milliseconds ago it last sent data."""
+        """Reset the TCP connections to the addresses in `peers`, except those whose pair of ports is in `spared`.
+
+        For each connection, yield the peer's address and the milliseconds since the peer last sent data.
+        """
         for found in list(self._sockets(diag.SS_ESTABLISHED)):
             if (found["idiag_sport"], found["idiag_dport"]) in spared:
                 continue

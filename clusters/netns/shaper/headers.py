@@ -55,7 +55,7 @@ class Headers:
         return self._segment[8:12]
 
     def as_reset(self) -> bytes:
-        """Return a packet that resets the TCP connection in this one's place."""
+        """Return a TCP reset packet that can be delivered instead of this packet."""
         segment = struct.pack("!8s4xBB2x", self._segment, 5 << 4, RST)
         segment += checksum(self._addresses + struct.pack("!HH", IPPROTO_TCP, 20) + segment) + bytes(2)
         if len(self._addresses) == 8:  # the kernel fills in the length and the checksum

@@ -109,10 +109,11 @@ class Link:
         return kind is not None
 
     def _withhold(self, packet: Packet, headers: Headers) -> None:
-        """Keep each connection's last packets for the heal, and drop all others.
+        """Block a packet on a cut link. The last packets of each TCP connection are kept until the heal.
 
-        TCP doubles its pause after each loss. Without these packets to wake it, a connection would stay silent
-        after a cut for up to as long again.
+        All other packets are dropped, or refused if the cut is of that kind. TCP doubles its retransmission timeout
+        after each loss. Without the kept packets, a connection could stay silent after the heal for as long as the cut
+        lasted.
         """
         if headers.says_something or not self._polled:
             self.counts["cut"]["held_bytes"] += packet.size
@@ -140,7 +141,7 @@ class Link:
         return self.delay_s + self._draws["delay"].uniform(-1, 1) * float(self.faults["delay"][1]) / 1e3
 
     def _wait_for_rate(self, packet: Packet, headers: Headers) -> float | None:
-        """Return when the packet has passed the bottleneck; None if there is no room for it."""
+        """Return how many seconds the rate limit delays a packet, or None if the backlog is full."""
         if "rate_bytes_s" not in self.faults:
             return 0.0
         counts, now_s = self.counts["rate_bytes_s"], self._loop.time()
@@ -189,7 +190,10 @@ class Link:
         return before != headers.acknowledged and self._listens(headers.source_port)
 
     def _draw_request_delay(self, headers: Headers) -> float:
-        """Return how long a packet waits if it has a caller's data. The server's TCP restores a connection's order."""
+        """Return the delay that the fault `delay-request` adds to a packet; 0 unless the packet has a caller's data.
+
+        The delay does not reorder the data of one connection, because the server's TCP restores the order.
+        """
         if "delay-request" not in self.faults or not (headers.flow and headers.payload):
             return 0.0
         (share, max_ms), draws = self.faults["delay-request"], self._draws["delay-request"]

@@ -24,7 +24,7 @@ class Namespace:
             raise ProcessLookupError("another process has the container's pid now")
 
     def raw_socket(self, family: int, protocol: int) -> socket.socket:
-        """Return a socket that does not block. It stays in this namespace when the process moves on."""
+        """Return a non-blocking raw socket, which stays in this namespace when the process enters another."""
         is_here = os.path.samestat(os.fstat(self._file.fileno()), OWN.stat())  # staying needs no SYS_ADMIN
         if not is_here and _LIBC.setns(self._file.fileno(), CLONE_NEWNET):
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

@@ -1,6 +1,6 @@
 """Exchanges pyroute2's messages over plain sockets.
 
-Its own sockets do not report errors of nftables transactions, and it has none for queues.
+pyroute2's own sockets do not report errors of nftables transactions, and pyroute2 has no socket for NFQUEUE.
 """
 
 from __future__ import annotations
@@ -37,7 +37,10 @@ def request(channel: socket.socket, messages: bytes) -> list[bytes]:
 
 
 def _received(channel: socket.socket) -> Iterator[tuple[Any, bytes]]:
-    """Yield the messages that wait. The kernel answers during `send` and `recv`, so none comes later."""
+    """Yield the messages that are waiting on a netlink socket.
+
+    There is no need to wait for more, because the kernel produces its answers during `send` and `recv`.
+    """
     try:
         while data := channel.recv(2**16):
             while data:

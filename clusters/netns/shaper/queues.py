@@ -32,7 +32,10 @@ _ATTRIBUTE = struct.Struct("HH")
 
 
 class Packet:
-    """A packet that waits for exactly one of accept, drop, refuse and reset. data: its beginning, or all of it."""
+    """A queued packet. Exactly one of `accept`, `drop`, `refuse` and `reset` must be called on it.
+
+    data: the first bytes of the packet, or all of them
+    """
 
     __slots__ = ("_id", "_queue", "_queues", "data", "size")
 
@@ -63,7 +66,7 @@ class Packet:
         )
 
     def reset(self, headers: Headers) -> None:
-        """Give both ends of its TCP connection a reset in its place."""
+        """Discard the packet, and send a reset to both ends of its TCP connection."""
         self._queues.inject(headers.as_reset(), headers.destination)
         self.refuse()
 
@@ -89,10 +92,10 @@ class Queues:
         asyncio.get_running_loop().add_reader(self._channel, self.read)
 
     def listen(self, number: int, take: Callable[[Packet], None], *, exact: bool) -> None:
-        """Give a queue's packets to `take`.
+        """Call `take` with each packet of a queue.
 
-        exact: whole packets, as a wire would carry them. Otherwise the headers of up to 64 KB at a time, which is
-            many times faster
+        exact: if true, `take` gets whole packets of the size that a wire would carry. Otherwise it gets only the
+            headers of unsegmented packets of up to 64 KB, which is many times faster
         """
         queue = struct.pack("!H", number)
         settings = [
@@ -106,7 +109,10 @@ class Queues:
         self.send(CONFIG, queue, b"".join(settings))
 
     def read(self) -> None:
-        """Hand on the packets that wait. Raises OSError if the kernel has refused a setting or a verdict."""
+        """Pass the waiting packets to their queues' callbacks.
+
+        Raises OSError if the kernel has refused a setting or a verdict.
+        """
         for _ in range(BURST):
             try:
                 message = self._channel.recv(2**16 + 2**10)

@@ -55,10 +55,13 @@ class Spared(NamedTuple):
 def rules_for(
     incoming: Mapping[int, End], outgoing: Mapping[int, End], containers: Collection[str]
 ) -> list[Rule]:
-    """Return the rules of an end. incoming, outgoing: {queue: the other end of its link}.
+    """Return the nftables rules for one network namespace.
 
-    What is sent to a published port arrives from the machine's address, so only the sender can tell its link.
-    containers: the addresses of all containers, whose own ports may have the same numbers
+    A packet that is sent to a published port arrives with the machine's address as its source. So its link can be
+    identified only at the sender.
+
+    incoming, outgoing: {queue number: the other end of the queue's link}
+    containers: the addresses of all containers. Their own ports may have the same numbers as published ports
     """
     ways = [
         (chain, queue, end)
@@ -81,7 +84,10 @@ def rules_for(
 
 
 class Table:
-    """A table that the kernel removes with our socket. No other process can change it. Raises OSError."""
+    """An nftables table that the kernel removes when our socket closes.
+
+    No other process can change the table. The methods raise OSError.
+    """
 
     def __init__(self, namespace: Namespace) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
@@ -116,7 +122,10 @@ def commit(channel: socket.socket, changes: bytes) -> None:
 
 @cache
 def _table() -> bytes:
-    """Return the messages that make the table. A packet that leaves a queue goes on with the next chain."""
+    """Return the netlink messages that create the table and its chains.
+
+    A packet that leaves a queue continues in the next chain, so the rules that refuse packets are in that chain.
+    """
     made = change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, NLM_F_EXCL, name=TABLE, flags=TABLE_OWNER)
     marked = meta("MARK", struct.pack("I", REFUSED_MARK))
     reset = [*meta("L4PROTO", bytes([socket.IPPROTO_TCP])), genex("reject", {"type": REJECT_RESET})]
@@ -133,7 +142,10 @@ def _table() -> bytes:
 
 @cache
 def _emptied() -> bytes:
-    """Return the messages that remove the links' rules. Loopback always passes: duplicates arrive there."""
+    """Return the netlink messages that remove the rules of all links.
+
+    A rule that accepts loopback traffic always remains, because duplicated packets arrive over loopback.
+    """
     return b"".join(
         change(nft.nft_rule_msg, nft.NFT_MSG_DELRULE, 0, table=TABLE, chain=chain)
         + _append(chain, meta(device, LOOPBACK) + verdict(NF_ACCEPT))

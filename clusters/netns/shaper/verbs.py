@@ -51,7 +51,7 @@ class _Entered:
 
 
 class Shaper:
-    """All links of one cluster. A link keeps its faults while one of its ends is away."""
+    """All links of one cluster. A link keeps its faults while the node at one of its ends is down."""
 
     def __init__(self) -> None:
         self._seed, self._delay_s = 0, 0.0
@@ -70,7 +70,7 @@ class Shaper:
         return self._ends[node].connections.to_port(port)
 
     async def spare(self, ports: list[list[int]]) -> None:
-        """Keep later faults off the TCP connections between these pairs of ports."""
+        """Exempt the TCP connections between these pairs of ports from later faults."""
         self._spared = [way for a, b in ports for way in (Spared(a, b), Spared(b, a))]
 
     async def move(self, ends: dict[str, dict[str, Any]], others: list[str]) -> None:
@@ -103,8 +103,11 @@ class Shaper:
         return {f"{a}->{b}": list(link.faults) for (a, b), link in self._links.items() if link.faults}
 
     async def reset(self, node: str, peers: list[str], unpolled_s: float) -> dict[str, int]:
-        """Reset a node's connections; return how many with each peer. Those of the clients count only if they were
-        used in the time since the harness' last poll, since the others may be its own."""
+        """Reset a node's connections to these peers, and return {peer: number of reset connections}.
+
+        A connection of the clients counts only if it was used after the harness' last status request, `unpolled_s` ago.
+        The other connections may be those of the harness itself.
+        """
         counts = dict.fromkeys(peers, 0)
         names = {at: peer for peer in peers if peer in self._places for at in self._places[peer].addresses}
         unpolled_ms = 1e3 * unpolled_s - TICK_MS
@@ -120,7 +123,7 @@ class Shaper:
         return [trips[pairs.index(frozenset(link))] for link in links]
 
     async def ping(self, node: str, peer: str, within_s: float) -> float | None:
-        """Return the round trip from a node to the first address of an end that another shaper serves."""
+        """Return the round-trip time in ms from a node to the first address of a peer that has another shaper."""
         return await round_trip_ms(self._ends[node].namespace, self._places[peer].addresses[0], within_s)
 
     async def _round_trip_ms(self, a: str, b: str) -> float | None:

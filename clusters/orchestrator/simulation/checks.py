@@ -222,7 +222,7 @@ class Checks:
         self._watching.answered()
 
     def decides(self, outcome: Outcome | ReadOutcome, was_appended: bool) -> None:
-        """Check the outcome that the replica gives a request. `was_appended` says whether it is in the log."""
+        """Check the outcome that the replica gives a request. `was_appended` says whether the request is in the log."""
         self._check_told("answered a client")
         replica = self._node.replica
         assert replica is not None
@@ -243,8 +243,10 @@ class Checks:
                 )
 
     def answers(self, request: Any, response: Any, asked_ns: int, committed: int) -> None:
-        """Check the answer to a client against the entries that nodes have applied.
-        committed: the last committed entry when the request arrived"""
+        """Check a response to a client against the entries that nodes have applied.
+
+        committed: the index of the last committed entry at the time when the request arrived
+        """
         self.answered()
         name, now_ns = self._node.name, self._now_ns
         if isinstance(response, ReadResponse):
@@ -262,10 +264,16 @@ class Checks:
             self.object("wrong-answer", "accepted a worker's heartbeat, though it does not lead")
 
     def _has_led_lately(self) -> bool:
-        """Return whether the node leads, or did a moment ago: an answer may have waited meanwhile."""
+        """Return whether the node is the leader, or was within the last second.
+
+        A recent leader counts, because its answer may have been delayed until after it stepped down.
+        """
         return self._node.led_since_ns is not None or self._now_ns - self._deposed_ns < SECOND_NS
 
     def has_read(self, asked_ns: int, applied_index: int, committed: int) -> None:
-        """Check a read when it is answered. committed: the last committed entry when it arrived"""
+        """Check a read when the node answers it.
+
+        committed: the index of the last committed entry at the time when the read arrived
+        """
         self._watching.has_read(self._node.name, self._now_ns, applied_index, committed)
         self._handling.answers_read(asked_ns)

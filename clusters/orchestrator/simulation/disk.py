@@ -29,7 +29,7 @@ SLOWEST_SAVE_NS = 3_000 * MS
 
 @dataclass(slots=True)
 class Frame:
-    """One write: its records, and their bytes once they were needed."""
+    """One write to the log. `data` holds the encoded records, and is None until the bytes are needed."""
 
     records: list[Record]
     data: bytes | None = None
@@ -168,8 +168,10 @@ class SimDisk:
         return recovered, torn
 
     def restart_problem(self) -> str:
-        """Return what would be wrong if the process ended now, with a new snapshot beside the old log, and started
-        again; "" if nothing."""
+        """Return what would go wrong if the node restarted now, or "" if nothing would.
+
+        This applies when a new snapshot exists beside the old log.
+        """
         snapshot = self.snapshot
         assert snapshot is not None
         try:
@@ -194,11 +196,11 @@ class SimDisk:
 
     @property
     def _is_whole(self) -> bool:
-        """Whether the file is exactly what was written."""
+        """Whether the log file exists, and has neither a torn end nor a flipped bit."""
         return self.exists and not self._tail and not self._flipped
 
     def _remembered(self) -> Recovered:
-        """Return what reading the log back would give."""
+        """Return the state that reading the log would recover, computed from the records in memory."""
         recovered = Recovered()
         for frame in self.frames:
             for record in frame.records:
@@ -259,7 +261,7 @@ class SimDisk:
         return at + 1
 
     def _place(self, data: bytearray) -> int:
-        """Return the index of the byte to change: mostly a digit, which keeps the records readable."""
+        """Return the index of the byte to corrupt. It is usually a digit, so that the records can still be parsed."""
         start = max(0, data.find(b'"records"'))
         digits = [place for place in range(start, len(data)) if chr(data[place]).isdigit()]
         if digits and self._draws.below(READ_EVERY):
@@ -322,7 +324,7 @@ class SimDisk:
         self.synced, self._replaced = len(self.frames), None
 
     def _sync_takes_ns(self) -> int:
-        """Draw the duration of a sync: half to twice the usual one, sometimes ten times as long."""
+        """Draw the duration of a sync: from half to twice the usual duration, and sometimes ten times as long."""
         drawn = self._draws.bits()
         if self._samples_ns:
             takes_ns = self._samples_ns[drawn % len(self._samples_ns)]

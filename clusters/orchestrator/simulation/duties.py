@@ -1,6 +1,6 @@
-"""Checks of what a simulated node must do by itself, and soon: lead, follow, commit, and stand for election.
+"""Checks that a simulated node acts in time without being asked: it leads, follows, commits and starts elections.
 
-Without them a node that stops doing so would only be found when the run ends, and without a reason.
+Without these checks, a node that stops acting would be found only at the end of the run, and without an explanation.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ class _Follower:
 
 
 class Duties:
-    """The checks of one node, from one start to the next. election_ms: the range of its election timeouts"""
+    """Checks that one node acts in time. An object lasts from one start of the node to the next.
+
+    election_ms: the range of the node's election timeouts
+    """
 
     def __init__(self, node: Watched, watching: Watching, election_ms: tuple[int, int]) -> None:
         self._node = node
@@ -183,13 +186,13 @@ class Duties:
             )
 
     def timer_fired(self) -> None:
-        """Check the node after a timer."""
+        """Check, after the node's timer has fired, that a leader appends its tick entries on time."""
         core = self._look_at_core()
         if core is not None and self._leads is not None:
             self._check_ticks(core)
 
     def looks(self) -> None:
-        """Check the node now and then, whatever happens to it."""
+        """Run the periodic checks: that the node answers messages, and that it leads or starts elections in time."""
         node = self._node
         core = self._look_at_core()
         if core is None or node.paused:
@@ -267,7 +270,7 @@ class Duties:
         return bool(core.outputs.messages or (replica is not None and replica._held_messages))
 
     def _check_follower(self, core: RaftNode, src: str, message: AppendEntries) -> None:
-        """Check that a node follows the leader of its term, and commits what that has committed."""
+        """Check that a node follows the leader of its term, and commits the entries that the leader has committed."""
         if core.state is State.CANDIDATE:
             self._object(
                 "leader-ignored", f"is still a candidate after it heard from {src}, the leader (Raft, 5.2)"
@@ -283,7 +286,7 @@ class Duties:
             )
 
     def _check_needed(self, core: RaftNode, snapshot: Snapshot) -> None:
-        """Check that a node saves a received snapshot if that contains entries which the node lacks."""
+        """Check that a node saves a received snapshot if the snapshot contains entries that the node lacks."""
         replica = self._node.replica
         assert replica is not None
         lacks = core.commit_index < snapshot.index and core.log.term_at(snapshot.index) != snapshot.term
@@ -295,7 +298,7 @@ class Duties:
         self._object("snapshot-ignored", message)
 
     def _check_leader(self, core: RaftNode) -> None:
-        """Check that a leader commits what a majority has."""
+        """Check that a leader commits the entries of its term that a majority of the nodes has on disk."""
         held = sorted([core.durable_index, *(f.acknowledged for f in self._followers.values())], reverse=True)
         due = held[len(held) // 2]
         if core.commit_index < due and core.log.term_at(due) == core.current_term:
@@ -338,7 +341,7 @@ class Duties:
             )
 
     def _check_entries(self, core: RaftNode, peer: str, follower: _Follower, message: AppendEntries) -> None:
-        """Check that a leader sends no more than it should."""
+        """Check that a leader obeys the batch and in-flight limits, and resends only refused entries."""
         entries, config = message.entries, core.config
         follower.unanswered += 1
         size_bytes = sum(len(entry.command) for entry in entries)
@@ -368,7 +371,7 @@ class Duties:
             )
 
     def _check_ticks(self, core: RaftNode) -> None:
-        """Check that a leader tells the state machine the time as often as it should."""
+        """Check that a leader appends tick entries, which advance the state machine's time, at the right interval."""
         log, tick_ns, now_ns = core.log, core.config.tick_ns, self._node.local_ns()
         first, self._seen = max(self._seen, log.base_index) + 1, log.last_index
         for entry in log.slice(first, log.last_index + 1 - first):

@@ -37,7 +37,10 @@ class _Tenure:
 
 
 class Handling:
-    """The checks of one node. patience_ns: its shortest election timeout"""
+    """Checks the messages that one node handles and sends.
+
+    patience_ns: the node's shortest election timeout
+    """
 
     def __init__(self, node: Watched, watching: Watching, patience_ns: int) -> None:
         self._node = node
@@ -104,7 +107,7 @@ class Handling:
             self._check_match(self._tenure_of(term), src, core.progress[src].match_index)
 
     def sends(self, to: str, message: Message) -> None:
-        """Check what a message claims when it leaves the node."""
+        """Check the read round or the pre-vote in a message that leaves the node."""
         if isinstance(message, AppendEntries):
             core = self._core
             if core is None or core.state is not State.LEADER or core.current_term != message.term:

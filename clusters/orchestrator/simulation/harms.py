@@ -34,8 +34,10 @@ class Trigger:
 
 
 class Harms:
-    """The part of SimCluster with these faults. SimCluster provides the attributes and methods without a
-    body."""
+    """The base class of SimCluster that implements the simulator-only faults.
+
+    SimCluster provides the attributes and methods that are only declared here.
+    """
 
     loop: VirtualLoop
     network: Network
@@ -81,8 +83,7 @@ class Harms:
                 one.set_result(None)
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
-        """Return (leader, term) at the moment when a node is elected in a later term than that; None if
-        none is in time."""
+        """Return (leader, term) at the moment when a node wins a term after `after_term`; None after the timeout."""
         try:
             async with asyncio.timeout(within_s):
                 while True:
@@ -117,9 +118,11 @@ class Harms:
     # Crashes at a message.
 
     async def arm(self, number: int, kind: str, *, most: int, down_ms: float, lose_unsynced: bool) -> Facts:
-        """From now on, kill a node right after it sends a message of this type (node.KINDS, not for
-        pre-votes), and start it again after down_ms. Do this at most `most` times, and never to a majority
-        at once."""
+        """Set a trigger that kills a node right after it sends a message of this kind (node.KINDS).
+
+        Pre-vote messages do not fire the trigger. A killed node starts again after `down_ms`. The trigger fires at
+        most `most` times, and never takes down a majority at once.
+        """
         self._triggers[number] = Trigger(kind, most, down_ms, lose_unsynced)
         return {"fired": []}
 
@@ -141,7 +144,7 @@ class Harms:
             self._pull(node, kind)
 
     def saves(self, node: SimNode) -> None:
-        """Crash a node that has just renamed its new snapshot file, if a trigger waits for that."""
+        """Crash a node that has just renamed its new snapshot file, if a trigger of the kind "save" is set."""
         self._pull(node, "save")
 
     def _pull(self, node: SimNode, kind: str) -> None:
@@ -163,7 +166,7 @@ class Harms:
         self.loop.at(self.loop.now_ns + int(trigger.down_ms * MS), self._rise, node.name)
 
     def _rise(self, name: str) -> None:
-        """Start a node again, unless another fault has ended it and will start it."""
+        """Restart a node that a trigger has killed. If another fault has ended it too, that fault restarts it."""
         self._struck.discard(name)
         if name not in self._asked_to_end:
             self._come_up(name)
@@ -196,8 +199,11 @@ class Harms:
         return {node: {"slow_syncs": disk.slow_syncs}}
 
     async def flip_bit(self, node: str, pick: float) -> Facts:
-        """Flip one bit in a synced record, or in the snapshot, of a node that is down. pick: chooses the line, from 0
-        up to 1. Facts: the line, or None if nothing was synced."""
+        """Flip one bit in a synced record or in the snapshot of a node that is down.
+
+        pick: a number from 0 up to 1 that chooses the line
+        Return {node: {"frame": the number of the damaged line, or None if nothing was synced}}.
+        """
         frame = self._nodes[node].disk.flip(pick)
         if frame is not None:
             self._flipped.add(node)
@@ -218,7 +224,7 @@ class Harms:
     # Clocks.
 
     async def skew(self, node: str, share: float) -> Facts:
-        """Make the node's monotonic clock run faster by this share, or slower. It never goes back."""
+        """Make a node's monotonic clock run faster by this share, or slower if it is negative. Time never goes back."""
         of = self._nodes[node]
         of.skew(share)
         self._skewed[node] = self.loop.now_ns, of.local_ns()

@@ -91,8 +91,10 @@ _DEFAULTS: dict[str, Any] = {field.name: field.default for field in fields(Knobs
 
 
 def drawn(seed: int, nodes: Sequence[str]) -> Knobs:
-    """Draw the tuning from the seed. Small batches, narrow ranges and slow disks show bugs that the usual
-    values hide."""
+    """Return cluster settings that are chosen at random from the seed.
+
+    Small batches, narrow ranges of election timeouts and slow disks reveal bugs that the default settings hide.
+    """
     rng = Random(f"{seed}/knobs")
     low, high = SYNC_MS
     return Knobs(

@@ -17,7 +17,7 @@ Hint = tuple[int, int]
 
 
 class Claims:
-    """The checks of one node, from one start to the next."""
+    """Checks what one node claims about its log. An object lasts from one start of the node to the next."""
 
     def __init__(self, node: Watched, watching: Watching) -> None:
         self._node = node
@@ -103,7 +103,7 @@ class Claims:
         return core
 
     def _check_acknowledgement(self, leader: str, message: AppendEntriesReply) -> None:
-        """Check that a node acknowledges all that it has of the leader's entries."""
+        """Check that a follower acknowledges all entries that it has accepted from the leader."""
         due = self._accepts.get((leader, message.term, message.prev_log_index), [])
         fitting = [index for index in due if index <= message.match_index]
         if fitting:
@@ -115,7 +115,7 @@ class Claims:
             )
 
     def _check_refusal(self, leader: str, message: AppendEntriesReply) -> None:
-        """Check that a node refuses only what it must, and tells the leader where to go on."""
+        """Check that a follower refuses entries only if its log does not match, and sends the correct conflict hint."""
         previous = message.prev_log_index
         due = self._refuses.get((leader, message.term, previous), [])
         hint = message.conflict_term, message.conflict_index
@@ -135,7 +135,7 @@ class Claims:
             )
 
     def _check_candidate(self, message: RequestVote) -> None:
-        """Check what a candidate says of its log."""
+        """Check that a candidate's vote request gives the true index and term of its last log entry."""
         log_ends = self._log_ends.get((message.term, message.pre_vote), [])
         said_term, said_index = message.last_log_term, message.last_log_index
         if log_ends and (said_term, said_index) not in log_ends:

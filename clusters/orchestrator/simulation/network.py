@@ -133,7 +133,10 @@ class Network:
     def _harm(
         self, link: Link, delay_ns: int, size_bytes: int, deliver: Deliver, args: tuple[Any, ...]
     ) -> bool:
-        """Disturb a message; return whether it is lost or reordered, and needs no further delivery."""
+        """Apply a link's packet faults to a message.
+
+        Return True if the message was lost or reordered. The caller must then not deliver it.
+        """
         drawn = bits(link.key, -link.number)
         harms, counts, now_ns = link.harms, link.packets, self._loop.now_ns
         for harm in ("loss", "corrupt"):  # a checksum detects a corrupt message, which is dropped
@@ -160,8 +163,7 @@ class Network:
             del link.held[0]
 
     def _let_go(self, link: Link) -> None:
-        """Deliver the held messages late, or drop them, as if the connection had been reset. A random number
-        decides."""
+        """Deliver a link's held messages late, or drop them as a reset would. The choice is random."""
         held, link.held = link.held, []
         link.number += 1
         drawn = bits(link.key, link.number)
@@ -318,5 +320,5 @@ def _counted(link: Link, harm: str) -> dict[str, int]:
 
 
 def _falls(shares: list[float] | None, drawn: int) -> bool:
-    """Return whether 16 random bits select this message for one of these shares."""
+    """Return whether a fault hits a message: whether 16 random bits are below the largest of the active shares."""
     return shares is not None and len(shares) > 0 and (drawn & _MASK16) < max(shares)

@@ -122,7 +122,7 @@ class SimNode:
         return self._rated_local_ns + int((self.loop.now_ns - self._rated_ns) * self._rate)
 
     def skew(self, share: float) -> None:
-        """Let the clock run faster than usual by this share; negative: slower."""
+        """Make the node's clock run faster than usual by this share, or slower if the share is negative."""
         self._rated_local_ns, self._rated_ns = self.local_ns(), self.loop.now_ns
         self._rate = self.usual_rate * (1.0 + share)
         if self.replica is not None:
@@ -182,7 +182,7 @@ class SimNode:
         self._host(self.replica)
 
     def _host(self, replica: Replica) -> None:
-        """Set up everything around the replica."""
+        """Create the request handler and reset the timer of a new replica, and then flush the replica once."""
         self._handler = self._make_handler(replica)
         self._timer_ns = self._armed_ns = NEVER
         self.do(_nothing)
@@ -208,7 +208,7 @@ class SimNode:
         return self.disk.crash(lose_unsynced=lose_unsynced)
 
     def close(self) -> None:
-        """End the run. Idempotent."""
+        """Run the node's final checks and close its disk, at the end of the run. Idempotent."""
         if self.checks is not None:
             self.checks.closes(next((asked_ns for asked_ns, _ in self._unanswered.values()), None))
         self.disk.close()
@@ -217,7 +217,7 @@ class SimNode:
         self.paused = True
 
     def resume(self) -> None:
-        """Continue. Everything that arrived during the pause is delivered now, in random order."""
+        """Resume a paused node. Everything that arrived during the pause is delivered now, in random order."""
         if not self.paused:
             return
         self.paused = False
@@ -351,7 +351,7 @@ class SimNode:
             self.checks.durable(records)
 
     def _on_sync_failed(self) -> None:
-        """End at once, like the real process, so that nothing more leaves the node."""
+        """Crash the node after a failed sync, as the real process does, so that it sends no more messages."""
         self.crash(lose_unsynced=False)
         self.world.ended(self, "the log cannot be written any more")
 
@@ -389,7 +389,7 @@ class SimNode:
                 self.checks.did()
 
     def _die(self, error: BaseException) -> None:
-        """Stop the node. Any exception ends a real node at once too."""
+        """Crash the node after an exception, because any exception also ends a real node at once."""
         if self.checks is not None:
             self.checks.died(error)
         if self.replica is not None:
@@ -397,7 +397,10 @@ class SimNode:
         self.world.ended(self, str(error))
 
     def _arm(self) -> None:
-        """Keep one timer. If the deadline moves later, the timer fires too early and is then set again."""
+        """Set the node's single timer if the replica's next deadline is earlier than the current one.
+
+        If the deadline has moved later, the old timer stays. It fires too early, and is then set again.
+        """
         assert self.replica is not None
         deadline_ns = self.replica.node.next_deadline_ns
         if deadline_ns < self._armed_ns:
@@ -480,7 +483,7 @@ def ledger_term(node: SimNode, index: int) -> int | None:
 
 
 def terms(node: SimNode) -> list[int | None]:
-    """Return the terms of all entries in the node's log in memory, from index 1 on. None: it is compacted."""
+    """Return the term of each entry in the node's in-memory log, from index 1 on; None for a compacted entry."""
     if node.replica is None:
         return []
     log = node.replica.node.log

@@ -21,11 +21,11 @@ ALONE_SLACK_NS = 250 * MS
 
 
 class Probes:
-    """The checks of one node.
+    """Checks one node's reads, votes and elections.
 
-    They include reads without a client: right after an election, and while the node still leads although
-    another was elected since. Reads cost rounds of heartbeats, so a run with these checks takes other steps
-    than the same run without them.
+    The checks send their own reads: right after an election, and while the node still leads although another node has
+    been elected. Each read causes a round of heartbeats, so a run with these checks takes different steps than the
+    same run without them.
 
     election_ms: the range of the node's election timeouts
     has_read:    checks a read (Checks.has_read)
@@ -106,9 +106,11 @@ class Probes:
         self._content_ns = max(self._content_ns or 0, given_ns)
 
     def refuses(self, term: int, candidate: str) -> None:
-        """Check a refused vote when it leaves the node.
+        """Check that the node had a reason to refuse a vote, when the refusal leaves the node.
 
-        It may answer an older request. But if the node had to vote then, it must have voted by now."""
+        The refusal may answer an older request. But if the node was obliged to grant that request, it must have voted
+        by now.
+        """
         core = self._node.replica.node if self._node.replica is not None else None
         last = self._owes.get((candidate, term, self._node.boot))
         if core is None or last is None or core.current_term != term:
@@ -140,7 +142,10 @@ class Probes:
         self._node.loop.at(self._node.loop.now_ns, self._read, self._node.boot)
 
     def timer_fired(self) -> None:
-        """Check the Raft core after a timer, not the event log, which waits for the disk."""
+        """Check the node's role and election timing after a timer has fired.
+
+        This reads the Raft core and not the event log, because the event log waits for the disk.
+        """
         node = self._node
         if node.replica is None:
             return

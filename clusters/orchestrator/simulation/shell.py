@@ -200,7 +200,7 @@ class ProcessLoop:
         return Task(coroutine, loop=loop)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Pass the error on. Tasks that end with their process have none."""
+        """Pass an unhandled error on to the virtual loop. A task that ends with its process reports no error."""
         self._loop.call_exception_handler(context)
 
     get_debug = staticmethod(bool)

@@ -16,9 +16,10 @@ SHORT_EVERY = 4
 
 
 class Syncs:
-    """Tells from the calls of fsync and fdatasync what a power failure would take of a node's files.
+    """Tracks calls of fsync and fdatasync, to tell which data of a node's files a power failure would lose.
 
-    log: the log's file. promised: returns how many of its bytes the node takes for durable, or REPLACING
+    log:      the log's file
+    promised: returns how many bytes of the log the node considers durable, or REPLACING
     """
 
     def __init__(self, log: Path, promised: Callable[[], int]) -> None:
@@ -34,7 +35,10 @@ class Syncs:
 
     @contextlib.contextmanager
     def noted(self) -> Iterator[None]:
-        """Note the calls for the length of a `with`. The files are in memory, so nothing needs a real sync."""
+        """Intercept sync, rename and write calls within a `with` block.
+
+        Syncs are only recorded. The files are in memory, so they need no real sync.
+        """
         before = os.fsync, os.fdatasync, os.rename, os.write
         _, _, rename, write = before
 

@@ -19,9 +19,9 @@ from crosswind.system.orchestrator.raft.records import HardState, Record, Recove
 
 
 class WalDisk(SimDisk):
-    """The real log in its own directory. The duration of syncs is drawn.
+    """A simulated disk that runs the real write-ahead log in its own directory. Syncs take a random time.
 
-    on_unsynced: gets a description whenever the log takes for durable what a power failure could take
+    on_unsynced: called with a description whenever the log treats data as durable that a power failure could lose
     """
 
     def __init__(
@@ -164,7 +164,7 @@ class WalDisk(SimDisk):
         self._object("would start without the last records that it synced")
 
     def _check_rewrite(self, records: list[Record]) -> None:
-        """Check that a new log has everything that belongs into it. The first record is a Rewrite."""
+        """Check that a rewritten log has the state and the last entry of `records`, which begin with a Rewrite."""
         right = Recovered()
         for record in records:
             restore(right, record)

@@ -12,7 +12,7 @@ from crosswind.system.orchestrator.raft.records import Record
 
 
 class Watching(Protocol):
-    """The observer of everything that happens inside (checkers.raft.inside.Watchdog)."""
+    """The observer to which simulated nodes report their internal steps (checkers.raft.inside.Watchdog)."""
 
     def note(self, node: str, time_ns: int, event: str, fields: dict[str, Any]) -> None: ...
     def durable(self, node: str, time_ns: int, records: Sequence[Record]) -> None: ...

@@ -1,7 +1,8 @@
 """AMQP 0-9-1 with RabbitMQ's extensions. pamqp reads the methods.
 
-A message is a method, a header and a body, each in frames. It has its label once its last frame is complete.
-A publish that will be confirmed has it with its method, since it cannot be refused once that has passed.
+A message consists of a method, a header and a body, each in frames. A message gets its label when its last frame is
+complete. A publish that will be confirmed gets its label as soon as its method has arrived, because it can no longer be
+refused after the method has been forwarded.
 """
 
 from __future__ import annotations
@@ -63,15 +64,19 @@ class _Channel:
     content: dict[Side, _Content] = field(default_factory=dict)
 
     def waiting_for(self, kind: str) -> tuple[int, list[str], str] | None:
-        """Return the oldest method that a reply fits. RabbitMQ's queues send some replies, which others overtake."""
+        """Return the oldest pending request that expects a reply of this kind, or None.
+
+        Replies can arrive out of order, because RabbitMQ's queues send some of them, and other replies overtake these.
+        """
         return next((asked for asked in islice(self.asked, _MOST_OVERTAKEN) if kind in asked[1]), None)
 
 
 @dataclass(slots=True)
 class _Confirms:
-    """Puts a nack into the server's confirms for each refused publish. A connection has one.
+    """Rewrites the server's confirms on one connection, so that each refused publish gets a nack.
 
-    A confirm may come in parts. So while a refused publish waits, only whole messages pass to the caller.
+    A confirm may arrive in parts. So while a refused publish awaits its confirm, only whole messages are forwarded to
+    the caller.
     """
 
     waiting: set[Exchange] = field(default_factory=set)
@@ -96,9 +101,10 @@ class _Confirms:
 
 @dataclass(frozen=True, slots=True)
 class _FullQueue:
-    """The error of a queue that is full, and rejects new messages.
+    """A transient error that imitates a full queue, which rejects new messages with a nack.
 
-    Both sides count the publishes. So the server still gets the message, but for a queue that does not exist.
+    The caller and the server both number the publishes, so the message cannot simply be dropped. The server still gets
+    it, but addressed to a queue that does not exist.
     """
 
     channel: int
@@ -339,7 +345,10 @@ def _verb(method: Any) -> str:
 
 
 def _destination(method: Any) -> str:
-    """Return the exchange, or for the default one the queue. Other routing keys may hold values."""
+    """Return the name of the AMQP exchange that a message goes to, or the queue's name for the default exchange.
+
+    The routing keys of other exchanges are left out, because they may contain application data.
+    """
     return _masked(method.exchange or method.routing_key) or "*"
 
 
@@ -361,7 +370,10 @@ def _each_confirm(channel: _Channel, tags: list[int], publishes: list[Exchange])
 
 
 def _nack(channel: _Channel, tags: list[int]) -> Replace:
-    """Return the error that turns the last confirm into a nack. RabbitMQ does so if one of several queues fails."""
+    """Return a transient error that turns the last confirm into a nack.
+
+    RabbitMQ sends such a nack if a message goes to several queues and one of them fails.
+    """
     from pamqp import commands, frame
 
     earlier = frame.marshal(commands.Basic.Ack(tags[-2], True), channel.number) if tags[1:] else b""

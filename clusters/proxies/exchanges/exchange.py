@@ -19,9 +19,9 @@ class PassingError(Protocol):
     def name(self) -> str: ...
 
     def rewrite(self, struck: Piece, piece: Piece) -> tuple[bytes, bytes] | None:
-        """Return the bytes for the piece's receiver and those for its sender, or None to leave it as it is.
+        """Return (bytes for the piece's receiver, bytes for its sender), or None to forward the piece unchanged.
 
-        It is called for the piece that the fault struck, and for every later piece of the connection.
+        This is called for the piece that the fault hit, `struck`, and for every later piece of the connection.
         """
 
 

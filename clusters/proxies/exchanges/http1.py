@@ -25,7 +25,7 @@ _SLICE_BYTES = 4096
 
 
 def error_page(status: HTTPStatus) -> bytes:
-    """Return the body of a gateway's error. It is HTML, whatever the service itself would send."""
+    """Return the body of a gateway's error response. It is always HTML, whichever format the service itself uses."""
     return f"<html><body><h1>{status.value} {status.phrase}</h1></body></html>\n".encode()
 
 

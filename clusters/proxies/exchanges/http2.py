@@ -141,7 +141,11 @@ class Http2(Parser):
             self._between.add(stream.side)
 
     def _may_insert(self, side: Side) -> bool:
-        """Tell whether the gateway can add a frame to a side. Once it has failed a stream, only whole units pass."""
+        """Return whether the imitated gateway can insert a frame into one direction without splitting another frame.
+
+        This is always possible after the gateway has failed a stream, because it then forwards only whole frames and
+        header blocks.
+        """
         return side in self._between or bool(self._gateway.failed)
 
     def _request(self, stream: Stream, unit: _Unit) -> None:
@@ -245,7 +249,7 @@ def _headers(stream: Stream, frame: Frame, size: int, decoder: Decoder) -> Parsi
 
 
 def _data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsing[None]:
-    """Read a frame of a gRPC call. In a stream of messages, each after the first is an exchange of its own."""
+    """Read a DATA frame of a gRPC call. In a streaming call, each message after the first is a separate exchange."""
     padding, before = 0, max(messages.complete, 1)
     if "PADDED" in frame.flags:
         padding, size = (yield from stream.read(1))[0], size - 1
@@ -267,10 +271,10 @@ def _data(stream: Stream, frame: Frame, size: int, messages: _Messages) -> Parsi
 
 @dataclass(slots=True)
 class _Gateway:
-    """Answers streams with an error, and lets the connection's other streams go on.
+    """Imitates a gateway that answers some streams with an error, while the other streams continue.
 
-    The caller misses the headers of those streams, to which later headers may refer.
-    So from the first error on, all headers from the server are written anew, without such references.
+    The caller never gets the server's headers for the failed streams, but later HPACK headers may refer to them. So
+    after the first error, all headers from the server are encoded again without such references.
     """
 
     failed: set[int] = field(default_factory=set)
@@ -329,7 +333,10 @@ class _GatewayError:
 
 
 def _build_headers(kind: int, number: int, flags: int, prefix: bytes, headers: Headers) -> bytes:
-    """Return frames with headers that need no table. They start by setting its size to 0, which any peer allows."""
+    """Return frames that encode the headers without HPACK's dynamic table.
+
+    The header block first sets the size of the table to 0, which every peer accepts.
+    """
     from hpack import Encoder, NeverIndexedHeaderTuple
 
     block = prefix + b"\x20" + Encoder().encode([NeverIndexedHeaderTuple(*pair) for pair in headers])

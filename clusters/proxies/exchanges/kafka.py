@@ -247,7 +247,10 @@ class _Message:
                     summary.partitions.setdefault(self._topic, []).append(number)
 
     def _length(self, size: int) -> Parsing[int]:
-        """Read the length of a string or an array; 0 for null. size: its bytes in a version that is not flexible"""
+        """Read the length of a string or an array, and return 0 for null.
+
+        size: the number of bytes of the length field in versions that are not flexible
+        """
         if self._is_flexible:
             return max((yield from self._varint()) - 1, 0)
         return max(int.from_bytes((yield from self.read(size)), signed=True), 0)

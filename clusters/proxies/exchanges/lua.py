@@ -23,7 +23,7 @@ _SUMMARIES: dict[bytes, str] = {}
 
 
 def key_pattern(keys: list[bytes]) -> str:
-    """Return the prefixes of keys and their known last words, such as "asynq: pending, active" or "stock:*"."""
+    """Summarise Redis keys by their prefixes and well-known suffixes, as in "asynq: pending, active" or "stock:*"."""
     words: dict[str, list[str]] = {}
     for key in keys:
         *before, last = key.decode("latin-1").split(":")

@@ -74,7 +74,10 @@ _TRANSACTIONS: dict[bytes, _Transaction] = {}
 
 @dataclass(slots=True)
 class _Message:
-    """A request or a reply. fields: {name: the field as BSON, or its start}; a sequence has its first documents"""
+    """A request or a reply.
+
+    fields: {name: the field as BSON, or only its first bytes}. Of a document sequence, the first documents are kept
+    """
 
     number: int
     answers: int
@@ -96,7 +99,7 @@ class _Message:
             return _OPAQUE
 
     def within(self, name: str, inner: str) -> Any:
-        """Return a value of a field that is a document, or None."""
+        """Return the value of `inner` in the subdocument `name`, or None if there is none."""
         return value.get(inner) if isinstance(value := self.get(name), dict) else None
 
     def steady_text(self) -> bytes:
@@ -159,7 +162,10 @@ class MongoDB(Parser):
                 exchange.request = request.steady_text()[:TEXT_BYTES]
 
     def _refusal(self, request: _Message, transaction: _Transaction | None) -> Replace | None:
-        """Return the error with which the server would refuse this request. An open transaction is really aborted."""
+        """Return a transient error with which a real server could refuse this request, or None.
+
+        If the request is part of an open transaction, the error also aborts that transaction on the server.
+        """
         commits, writes = request.command == "commitTransaction", request.command in _WRITES
         if transaction:
             if transaction.has_ended or not (commits or writes):

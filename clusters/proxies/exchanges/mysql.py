@@ -239,7 +239,10 @@ class MySQL(Parser):
         return statement.names[:1] == ["BEGIN"]
 
     def _may_drop(self, statement: _Statement, execute: bytes) -> bool:
-        """Tell whether the server can do without this EXECUTE. Clients may send a parameter's type only once."""
+        """Return whether this EXECUTE can be kept from the server without breaking later ones.
+
+        Clients may send the parameter types only once, so an EXECUTE that brings new types must reach the server.
+        """
         count, known = statement.parameters, statement.types
         has_long_data, statement.has_long_data = statement.has_long_data, False
         if count is None or execute[0] != _EXECUTE or (count and self._capabilities & _QUERY_ATTRIBUTES):
@@ -418,7 +421,7 @@ def _packet(stream: Stream) -> Parsing[bytes]:
 
 
 def _payload(stream: Stream, header: bytes, keep: int = TEXT_BYTES) -> Parsing[bytes]:
-    """Read the packet after its header, with those that continue it, and return its first bytes."""
+    """Read a packet's payload and its continuation packets, and return the first `keep` bytes."""
     first = yield from stream.read(_size(header), keep)
     while _size(header) == _FULL:
         header = yield from stream.read(4)

@@ -32,7 +32,7 @@ def in_head(target: str, headers: Mapping[bytes, bytes]) -> str:
 
 
 def may_be_in_body(target: str, headers: Mapping[bytes, bytes]) -> bool:
-    """Tell whether a POST's body may name an operation, and follows without a word from the server."""
+    """Return whether a POST's body may name an operation, and will arrive without waiting for the server."""
     if b"expect" in headers or not re.search(rb"(?i)json|graphql", headers.get(b"content-type", b"")):
         return False
     # A body without a length may be a stream that stays open.

@@ -35,7 +35,7 @@ def pack(parser: object, role: str) -> str:
 
 
 def unpack(text: str) -> type[Parser]:
-    """Return the class that `pack` was given. It finds the same modules as the test."""
+    """Return the parser class that `pack` has serialised, and add the test's import paths to `sys.path`."""
     sys.stdout = sys.stderr  # what it prints must not get among the supervisor's answers
     path, pickled = pickle.loads(base64.b64decode(text))
     sys.path += [folder for folder in path if folder not in sys.path]

@@ -55,10 +55,10 @@ _PING, _INVALID, _DISCARD = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n", b"*
 
 @dataclass(slots=True)
 class _Loading:
-    """The error of a server that loads its data while it handles one write of the caller.
+    """The LOADING error of a Redis server, for all commands that the caller has sent in one socket write.
 
-    Redis handles the commands of a write together, so it refuses all of them or none.
-    Those before the struck one have only been queued, or are a PING. It is enough to replace their replies.
+    Redis handles these commands together, so it refuses all of them or none. The commands before the one that the
+    fault hits are PINGs, or have only been queued. So it is enough to replace their replies.
     """
 
     chunk: int
@@ -161,7 +161,10 @@ class Redis(Parser):
                 self._offer(stream, _PING)
 
     def _offer(self, stream: Stream, request: bytes, reply: bytes = b"-" + _LOADING_TEXT) -> None:
-        """Note a command that a loading server refuses. A fault can strike at it unless an earlier one will run."""
+        """Record a command that a loading server would refuse, so that a fault can inject the LOADING error there.
+
+        The error cannot be injected if the server will run an earlier command that was sent together with this one.
+        """
         exchange, loading = stream.exchange, self._loading
         if loading.chunk != self._chunk:
             last = next(reversed(loading.commands), None)
@@ -196,7 +199,10 @@ class Redis(Parser):
                 )
 
     def _is_reply(self, value: _Value) -> bool:
-        """Tell a reply from a push. In RESP2 a push looks like a list, so only the state tells them apart."""
+        """Return whether a value is a reply, and not a pushed message.
+
+        In RESP2 a push looks like an ordinary list, so only the connection's subscription state tells them apart.
+        """
         if value.kind not in b"*>" or not value.words:
             return value.kind != b">"
         first = value.words[0]

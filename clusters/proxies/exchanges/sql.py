@@ -84,7 +84,10 @@ class Statement:
 
     @property
     def waits_for_rows(self) -> bool:
-        """Tell whether it is known to wait for row locks. What a function or a procedure does is not known."""
+        """Return whether the statement is known to wait for row locks.
+
+        Locks that a function or a procedure takes are not detected.
+        """
         if not self.name.startswith("SELECT "):
             return self.name.partition(" ")[0] in _CHANGE_ROWS
         return self.is_locking_read and not _DOES_NOT_WAIT.search(" ".join(self.words))

@@ -56,7 +56,7 @@ class Stream:
             self._start = self._position
 
     def also_answer(self, exchange: Exchange) -> None:
-        """Note that the current message answers one more request. That gets a piece without bytes."""
+        """Record that the current message also answers another request, by adding an empty piece to that exchange."""
         self._add(b"", exchange)
 
     def _add(self, data: bytes, exchange: Exchange, detail: object = None) -> None:
@@ -74,7 +74,7 @@ class Stream:
         self._pieces.append(Piece(data, side, exchange, label, names, error, detail))
 
     def rewind(self) -> None:
-        """Go back to the end of the last piece, for another parser."""
+        """Move the read position back to the end of the last piece, so that another parser can take over."""
         self._position, self.is_within_message = self._start, False
 
     def begin(self, protocol: str) -> Parsing[Exchange]:

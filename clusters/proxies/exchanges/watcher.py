@@ -51,12 +51,12 @@ class Watcher:
         self._by_turns: Watcher | None = None
 
     def sent(self, data: bytes) -> list[Piece]:
-        """Cut bytes from the caller into pieces. Joined, the pieces are these bytes."""
+        """Split bytes from the caller into pieces, one exchange each. No byte is added or lost."""
         pieces = self._watch(self._requests, data)
         return _with_turn(pieces, self._by_turns.sent(data)) if self._by_turns else pieces
 
     def replied(self, data: bytes) -> list[Piece]:
-        """Cut bytes from the server into pieces. Joined, the pieces are these bytes."""
+        """Split bytes from the server into pieces, one exchange each. No byte is added or lost."""
         pieces = self._watch(self._replies, data)
         return _with_turn(pieces, self._by_turns.replied(data)) if self._by_turns else pieces
 
@@ -66,7 +66,7 @@ class Watcher:
         return self._replies.is_within_message
 
     def give_error(self, piece: Piece) -> None:
-        """Give the caller `piece.error`. It takes effect through `forward`, from this piece on."""
+        """Inject the transient error `piece.error`. `forward` applies it to this piece and to the later ones."""
         assert piece.error
         piece.exchange.refused = piece.side == "request"
         self._struck.append(piece)

@@ -1,8 +1,8 @@
-"""Watches the nodes' sockets for traffic that goes around the links, where no network fault reaches it.
+"""Watches the nodes' sockets for traffic that bypasses the links, so that no network fault reaches it.
 
-A survey finds the sockets on which nodes listen. Samples in between find the connections to these, and their callers.
-A connection that lasts is always seen. One that lasts a millisecond is seen only by chance, so samples are frequent
-while a link is harmed.
+A survey finds the sockets on which nodes listen. Between surveys, samples find the connections to these sockets and
+their callers. A long-lived connection is always seen. A connection that lasts a millisecond is seen only by chance, so
+samples are more frequent while a link has a fault.
 """
 
 from __future__ import annotations
@@ -65,7 +65,10 @@ class Bypasses:
             await asyncio.sleep(min(0.5, max(pause_s, (time.process_time() - began_s) / share)))
 
     def look(self, *, survey: bool = True, ended: bool = False) -> None:
-        """Take a sample. ended: also look at the traces that ended connections leave"""
+        """Sample the nodes' sockets once, and record the traffic that bypasses the links.
+
+        ended: whether to also check the closed connections that the kernel still lists
+        """
         try:
             if survey:
                 self._survey()
@@ -151,7 +154,10 @@ class Bypasses:
                     self._note_unix(each.name, node, f"{caller} is connected to {node}")
 
     def _trace(self) -> None:
-        """Note ended connections to ports that the class does not name, and that its clients thus do not know."""
+        """Record closed connections to ports that the system's class does not name.
+
+        The clients do not know these ports, so the connections cannot be theirs.
+        """
         for address in self._earlier.keys() & self._listeners.keys() - self._explained:
             if self._ended_at(address) - self._earlier[address]:
                 node = self._listeners[address]
@@ -159,7 +165,7 @@ class Bypasses:
                 self._note_tcp(node, address, f"{said}; {self._remedy(node, address)}")
 
     def _ended_at(self, listener: Address) -> set[sockets.Inet]:
-        """Return the ended connections of a listener. The kernel remembers the end that closed first."""
+        """Return a listener's closed connections. The kernel lists only the side that closed first, so check both."""
         near = sockets.tcp(sockets.ENDED, local_port=listener[1])
         far = sockets.tcp(sockets.ENDED, remote_port=listener[1])
         return {each for each in near if self._listener(each.local, each.remote) == listener} | {

@@ -21,9 +21,11 @@ UNWATCHED = "this kernel did not report all connections of {}, so calls that lea
 
 
 class Escapes:
-    """What was seen so far. owners: {address: its container}
+    """The container traffic seen so far that no relay carries.
 
-    strangers: (node, address) of the TCP calls to servers outside the stack. said: a sentence for each of the rest
+    owners:    {address: its container}
+    strangers: (node, address) of each TCP call to a server outside the stack
+    said:      a sentence for each other kind of such traffic
     """
 
     def __init__(self, owners: Mapping[str, str], harmless: Harmless) -> None:
@@ -32,7 +34,10 @@ class Escapes:
         self.said: dict[str, None] = {}
 
     def watch(self, node: str) -> socket.socket:
-        """Return the socket for `hear`. Call it in the node's network namespace, before its program starts."""
+        """Return a socket that reports a node's new network flows, for use with `hear`.
+
+        Call this in the node's network namespace, before the node's program starts.
+        """
         events = flows.subscribe()
         with socket.socket(type=socket.SOCK_DGRAM) as probe:
             probe.bind(("127.0.0.1", 0))
@@ -67,7 +72,10 @@ class Escapes:
             self._say(f"{node} calls port {flow.port} of {server} over IPv6", f"tcp:{flow.port}")
 
     def look_at_unix_sockets(self, node: str, pid: int, shared: Sequence[str]) -> None:
-        """Note a node's Unix sockets in the directories that it shares. Their calls are too short to be sampled."""
+        """Record the Unix sockets that a node has in directories shared with other services.
+
+        The sockets themselves are reported, because connections to them are too short for sampling to see.
+        """
         with contextlib.suppress(OSError):  # the node has ended
             for path in _unix_paths(pid):
                 is_shared = any(_real(path).is_relative_to(_real(it)) for it in shared)

@@ -24,7 +24,10 @@ class Flow(NamedTuple):
 
 
 def subscribe() -> socket.socket:
-    """Return a socket that gets the new flows of this thread's namespace, if that has a rule which tracks them."""
+    """Return a socket that reports the new flows in this thread's network namespace.
+
+    The socket reports flows only if the namespace has a rule that uses connection tracking.
+    """
     events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
     events.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 2**22)
     events.bind((0, _NEW_FLOWS))

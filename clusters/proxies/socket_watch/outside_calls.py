@@ -103,13 +103,13 @@ class Strangers:
                 self._seen |= dict.fromkeys((node, end.name) for node in nodes)
 
     def _is_strangers(self, inode: int) -> bool:
-        """Tell whether no node holds this TCP socket, and not merely because it has closed."""
+        """Return whether a TCP socket is still open and belongs to a process that is not a node."""
         if inode in self._judged or self._owners.find([inode]):
             return False
         return any(each.inode == inode for each in sockets.tcp(sockets.CONNECTED | sockets.LISTENING))
 
     def _is_foreign(self, end: sockets.Unix) -> bool:
-        """Tell whether no node holds this Unix socket, and not merely because it has closed."""
+        """Return whether a Unix socket is still open and belongs to a process that is not a node."""
         return (
             end.name.startswith(("/", "@"))
             and end.inode not in self._judged
@@ -118,7 +118,7 @@ class Strangers:
         )
 
     def _trace(self) -> None:
-        """Note the servers that a node's settings name, and at which connections have ended since the last call."""
+        """Record a call to each outside server that a node's settings name and that has newly closed connections."""
         listeners = sockets.tcp(sockets.LISTENING)
         ours = self._owners.find([each.inode for each in listeners])
         known = {(host, port) for at, port in self._known for host in (at, *WILDCARDS)}
@@ -166,7 +166,7 @@ def _names(settings: str, listener: Address) -> bool:
 
 
 def _ended_at(listener: Address) -> set[sockets.Inet]:
-    """Return the ended connections of a listener. The kernel remembers the end that closed first."""
+    """Return a listener's closed connections. The kernel lists only the side that closed first, so check both."""
     host, port = listener
     near = {it for it in sockets.tcp(sockets.ENDED, local_port=port) if host in (it.local[0], *WILDCARDS)}
     return near | {

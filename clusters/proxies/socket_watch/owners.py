@@ -45,7 +45,10 @@ class Owners:
         return {(pid, node) for pid, node in self._known.items() if _is_hidden(pid)}
 
     def _processes(self) -> Iterator[tuple[int, str]]:
-        """Yield the known processes first: a short connection may end while the new ones are listed."""
+        """Yield (pid, node) for the nodes' processes, the already known ones first.
+
+        Listing the new processes takes time, during which a short connection may end.
+        """
         known = self._known
         yield from known.items()
         self._known = self._members()

@@ -100,7 +100,7 @@ def _inet(answer: bytes) -> Inet:
 
 
 def _host(family: int, packed: bytes) -> str:
-    """Return an address as text; as IPv4 if an IPv6 socket uses that, as Java's do."""
+    """Return an address as text. An IPv4-mapped IPv6 address, as Java's sockets use, is returned as IPv4."""
     if family == socket.AF_INET:
         return socket.inet_ntoa(packed[:4])
     return socket.inet_ntop(socket.AF_INET6, packed).removeprefix("::ffff:")

@@ -1,1 +1,1 @@
-"""Ends TLS in the proxies, on the links that a test names, so that their exchanges have names."""
+"""Terminates TLS in the proxies on the links that a test chooses, so that their exchanges can be parsed."""

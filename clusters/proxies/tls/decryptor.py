@@ -21,8 +21,9 @@ class Decryptor:
 
     dialled: {server: the address at which callers reach it}
     remote:  {a server on another machine: the name that its certificate must have}
-    failed:  {link: why it cannot be decrypted}. doubted: the same, unless the link is in `working`
-    unused:  {a connection that has carried no request yet: when its caller got the certificate, if it has}
+    failed:  {link: why it cannot be decrypted}
+    doubted: {link: a suspected reason}. It counts as a failure unless the link is in `working`
+    unused:  {a connection without a request so far: when its caller got the certificate, or None}
     """
 
     def __init__(self, dialled: Mapping[str, str], remote: Mapping[str, str]) -> None:

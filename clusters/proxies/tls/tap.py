@@ -1,6 +1,7 @@
-"""A tap that ends TLS: it decrypts each direction, sifts the plain text as any tap does, and encrypts what passes.
+"""A tap that terminates TLS. It decrypts each direction, applies faults as any tap does, and encrypts the result.
 
-The proxy first shakes hands with the server, since the caller must get the protocol that the server chooses.
+The proxy completes its handshake with the server first, because the caller must get the protocol that the server
+chooses.
 """
 
 from __future__ import annotations
@@ -66,7 +67,10 @@ class DecryptingTap(Tap):
     # The steps of a connection.
 
     def _open(self, side: Side, data: bytes) -> Sifted:
-        """Wait for the caller's hello. A database's switch to TLS passes, but parsers do not see it."""
+        """Handle the bytes of a connection up to the caller's ClientHello.
+
+        The messages with which PostgreSQL and MySQL switch to TLS are forwarded, but the parsers do not see them.
+        """
         if side == "reply":
             if self._awaits_byte or data.startswith(_ALERT):
                 self._awaits_byte = False
@@ -149,7 +153,7 @@ class DecryptingTap(Tap):
         return self._encrypt(side, passed, fate), fate
 
     def _encrypt(self, side: Side, text: bytes, fate: Fate | None) -> bytes:
-        """Return the bytes for the receiver. The sender's close_notify follows, unless a fault keeps it back."""
+        """Encrypt text for the receiver. Append the sender's close_notify, if any, unless a fault holds it back."""
         closes = self._ends[side].has_closed and not fate and not self._is_hit
         return self._ends[_OTHER[side]].encrypt(text, close=closes)
 
@@ -163,7 +167,7 @@ class DecryptingTap(Tap):
         return b"", "reset"
 
     def _note_doubt(self) -> None:
-        """Note a connection that has ended as it does when a peer refuses the proxy without an alert."""
+        """Record a warning if the way the connection ended suggests that a peer refused the proxy without an alert."""
         server, shown_s = self._ends.get("reply"), self._decryptor.unused.pop(self, None)
         if server and server.was_asked and not server.is_ready:
             doubt = problems.CLIENT_CERTIFICATE

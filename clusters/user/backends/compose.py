@@ -299,8 +299,10 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             raise ClusterError(f"{error}{await up.engine.last_lines(container)}") from None
 
     async def _find(self, up: _Project) -> None:
-        """Find out where the nodes are, since a container may get another address whenever it starts, also the one
-        that another node had before."""
+        """Look up the nodes' current containers and addresses, and pass them to the shaper.
+
+        A container may get a new address at each start, even one that another node had before.
+        """
         async with self._finding:
             found = {}
             for facts in await up.engine.containers(up.slot.project):
@@ -345,7 +347,7 @@ async def copy_logs(engine: Engine, container: str, files: Sequence[str], mirror
 
 
 async def _ending(node: str) -> None:
-    """Do nothing: the rules end with the node."""
+    """Do nothing when a node ends, because its network rules disappear with its container."""
 
 
 def _name(facts: Facts) -> str:

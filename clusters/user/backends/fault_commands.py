@@ -38,12 +38,12 @@ for wait in 1 2 4 8 15 30 0; do sh -c "$1" && exit; sleep $wait; done
 
 
 class Act:
-    """One fault in one place: a node, or a directed link.
+    """One fault on one node or one directed link, run by the user's `do`, `undo` and `proof` commands.
 
-    figures:       of a delay, extra_ms and jitter_ms
-    was_shown:     whether the proof succeeded while it was in force
-    is_open:       it has begun, and is not known to have ended
-    undo_may_fail: there may be nothing left to undo, so the proof alone decides
+    figures:       extra_ms and jitter_ms, for a delay
+    was_shown:     whether `proof` succeeded while the fault was active
+    is_open:       whether the fault has begun and is not known to have ended
+    undo_may_fail: whether there may be nothing left to undo. Then `proof` alone decides whether the fault has ended
     """
 
     def __init__(self, fault: str, how: Fault, place: Sequence[Node], *figures: float) -> None:
@@ -69,7 +69,10 @@ class Act:
             ) from None
 
     async def do(self) -> None:
-        """Raise ClusterError if the command fails, or if the proof does not succeed in time."""
+        """Run the fault's `do` command, and wait until its `proof` command succeeds.
+
+        Raises ClusterError if `do` fails, or if `proof` does not succeed in time.
+        """
         self._guard = await asyncio.create_subprocess_exec(
             *("sh", "-c", _GUARD, "sh", self._commands["undo"]),
             stdin=asyncio.subprocess.PIPE,
@@ -88,9 +91,10 @@ class Act:
         self.was_shown, self.undo_may_fail = True, False
 
     async def undo(self) -> None:
-        """End the fault, if it is open. Raises ClusterError unless it is known to have ended.
+        """Run the `undo` command if the fault may be active. Raises ClusterError unless the fault is known to be over.
 
-        A failing proof is not enough: many tools exit with 1 when they cannot connect.
+        A failing `proof` command alone does not show that, because many tools also exit with 1 when they cannot
+        connect.
         """
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while self.is_open:
@@ -110,7 +114,7 @@ class Act:
         await self.dismiss_guard()
 
     async def shows(self) -> bool | None:
-        """Return whether the proof succeeds now, or None if it gives no answer."""
+        """Return whether the `proof` command succeeds now, or None if it gives no answer."""
         return await self._run("proof")
 
     async def may_last(self) -> bool:
@@ -119,7 +123,7 @@ class Act:
         return shows or (self.is_open and (shows is None or not self.undo_may_fail))
 
     async def dismiss_guard(self) -> None:
-        """Do not undo the fault when this process ends."""
+        """Stop the guard process that would run `undo` when this process ends."""
         guard, self._guard = self._guard, None
         if guard is not None:
             await guard.communicate(b"\n")

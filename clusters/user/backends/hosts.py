@@ -93,7 +93,7 @@ class HostsCluster(HasNetwork, SystemCluster):
         return {"argv": command, "host": asdict(host)}
 
     def node(self, name: str) -> Node:
-        """Return a node; for a script, with addresses that lead past all faults."""
+        """Return a node. In a scripted test, the node has addresses that no fault affects."""
         node = super().node(name)
         book = {port: Address(text) for port, text in self._past_faults.get(name, node.address).items()}
         return replace(node, address=book)

@@ -195,7 +195,7 @@ class SystemCluster(Members, Versions, HasPoints):
         return await super()._spawn(name, argv, env | self.decryption.environment(name, env))
 
     async def find_workers(self) -> list[str]:
-        """Return the nodes that take jobs instead of calls."""
+        """Return the workers, which are the nodes that have no port."""
         return [name for name in self.nodes if not self._direct[name].address]
 
     def _dialled(self) -> Mapping[str, Node]:

@@ -46,7 +46,10 @@ def required(system: Description, role: str) -> dict[str, str]:
 
 
 def not_installed(machine: str, requires: Mapping[str, str], found: Collection[str]) -> str:
-    """Return a line about the programs and files that a machine lacks, or "". Python packages are the clients'."""
+    """Return a line that names the required programs and files that a machine lacks, or "" if it has them all.
+
+    Python packages are not checked, because they are needed by the clients, which run at the harness.
+    """
     missing = {name: how for name, how in requires.items() if name not in found and not is_package(name)}
     remedy = " && ".join(dict.fromkeys(missing.values()))
     where = f"on {machine}{', nor here' * all(map(lacks, missing))}"
@@ -179,7 +182,10 @@ class SshCluster(HasNetwork, SystemCluster):
         await super().save_logs(into)
 
     async def _catch_up(self) -> None:
-        """Fetch the logs, and learn whether each machine has lasted: its silence would count against the system."""
+        """Fetch the logs from all machines, which also detects a machine that was lost.
+
+        The silence of a lost machine would otherwise be blamed on the system under test.
+        """
 
         async def hear(_: str, machine: Connection) -> None:
             with contextlib.suppress(ClusterError):
@@ -269,7 +275,7 @@ class SshCluster(HasNetwork, SystemCluster):
         return self._links
 
     def _follow_addresses(self) -> None:
-        """Let faults cover a machine's new address too, such as one that has failed over to it."""
+        """Extend the faults to a machine's new addresses, such as an address that has moved to it in a failover."""
 
         async def follow(links: MachineLinks) -> None:
             try:

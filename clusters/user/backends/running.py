@@ -156,9 +156,9 @@ class RunningCluster(Described):
         return {name: of | {"pid": self.starts[name]} for name, of in facts.items()}
 
     async def _do(self, fault: str, places: Sequence[Place], *figures: float) -> Facts:
-        """Inject a fault in these places, and return its facts.
+        """Inject a fault on these nodes or links, and return its facts.
 
-        If the caller is cancelled, the commands go on, and whatever ends the fault waits for them.
+        If the caller is cancelled, the commands keep running. The code that ends the fault waits for them.
         """
         return await asyncio.shield(self._do_all(fault, places, *figures))
 
@@ -195,7 +195,10 @@ class RunningCluster(Described):
 
 
 class _EmptyQueue:
-    """The check that a queue is empty at first: once for all clients, since it may have to take an element."""
+    """Checks that a queue is empty at the start.
+
+    The check runs only once for all clients, because it may have to dequeue an element.
+    """
 
     def __init__(self, *, can_peek: bool) -> None:
         self._can_peek = can_peek
@@ -224,8 +227,10 @@ class _EmptyQueue:
 
 
 class _OwnData:
-    """A client whose data cannot be mistaken for that of earlier runs: its keys begin with `own`, and a set, a
-    counter or a queue must be empty at first."""
+    """A client wrapper that keeps this run's data apart from the data of earlier runs.
+
+    It puts the prefix `own` before every key, and checks that a set, a counter or a queue is empty at the start.
+    """
 
     def __init__(self, client: UserClient, own: str, looked: set[str], queue: _EmptyQueue) -> None:
         self._client, self._own, self._looked, self._queue = client, own, looked, queue
@@ -259,7 +264,10 @@ class _OwnData:
         await getattr(self._client, name)(value)
 
     async def _first_send(self, partition: int, value: int) -> Any:
-        """Send to a log that must be empty. Offsets may begin at 0 or at 1."""
+        """Send the first value to a log, and return its offset. Raises ClusterError if the log was not empty.
+
+        Offsets may begin at 0 or at 1, so both count as the start of an empty log.
+        """
         offset = await self._client.send(partition, value)
         if isinstance(offset, int) and offset > 1:
             raise ClusterError(f"the first `send` got offset {offset}; expected an empty log: {_FOR_TESTS}")

@@ -46,7 +46,7 @@ _NO_COMMAND = (126, 127)
 
 
 class StackCluster(SystemCluster):
-    """The containers of a Compose file, but for those that run once. Verbs and facts are as in SystemCluster."""
+    """A cluster of a Compose file's containers, except the one-off jobs. Verbs and facts are as in SystemCluster."""
 
     name = "stack"
     capabilities = frozenset(
@@ -200,7 +200,7 @@ class StackCluster(SystemCluster):
     # The test's connections.
 
     async def _open_published_ports(self) -> None:
-        """Listen on localhost as the user's own stack would, for the first container of each service."""
+        """Forward the localhost ports that the Compose file publishes to each service's first container."""
         first = {self._services[name].name: name for name in reversed(self.nodes)}
         for name in first.values():
             for port, published in self._services[name].published.items():
@@ -237,7 +237,10 @@ class StackCluster(SystemCluster):
             self._ordered_to_end.add(news["killed"])
 
     async def find_workers(self) -> list[str]:
-        """Return the nodes that take jobs instead of calls. A port for metrics does not make a server of one."""
+        """Return the workers: nodes that fetch jobs, and that received no connection over a link.
+
+        A worker may have a port, for example for metrics.
+        """
         seen = await self._ask("calls")
         callers = seen["callers"] if CLIENT in seen["callers"] else ()
         return [
@@ -250,9 +253,10 @@ class StackCluster(SystemCluster):
     # Readiness.
 
     async def _ready(self, node: Node) -> bool:
-        """Tell whether a node has its ports open, or waits if it has none, and then passes its healthcheck.
+        """Return whether a node is ready: its ports are open, and its healthcheck passes.
 
-        The ports come first, since `pg_isready` also passes on the server that only initialises the data.
+        A node without ports must be idle instead. The ports are checked first, because `pg_isready` also succeeds
+        against the temporary server that initialises the data.
         """
         name = node.name
         if name in self._finished:

@@ -28,7 +28,10 @@ class Affinity:
         self._wall_s, self._cpu_s = time.monotonic(), time.process_time()
 
     def adjust(self, threads: Iterable[int]) -> None:
-        """Pin or release the threads with these native ids, by the CPU time since the last sample."""
+        """Pin the threads to one core if the recent CPU usage shows that the GIL limits them, or else unpin them.
+
+        threads: their native ids
+        """
         wall_s = time.monotonic()
         if len(self._allowed) < 2 or wall_s < self._wall_s + SAMPLE_S:
             return
@@ -44,7 +47,7 @@ class Affinity:
                 os.sched_setaffinity(thread, self._pinned)
 
     def release(self) -> None:
-        """Give all cores back, also to the threads that have inherited the one core."""
+        """Let the pinned threads use all cores again, including the threads that have inherited the pinning."""
         pinned, self._pinned = self._pinned, set()
         for thread in map(int, os.listdir("/proc/self/task")) if pinned else ():  # noqa: PTH208
             with contextlib.suppress(OSError):

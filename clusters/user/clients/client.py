@@ -57,7 +57,7 @@ def _guarded(function: Callable[..., Any], *arguments: Any) -> Any:
 
 
 def is_async(client: type[Any]) -> bool:
-    """Return whether a client's class is written for the event loop, which its constructor may then need too."""
+    """Return whether a client class has async methods. Its constructor may then need the event loop too."""
     return any(
         inspect.iscoroutinefunction(getattr(client, name, None))
         for name in dir(client)
@@ -107,7 +107,7 @@ class UserClient:
         return self._client is not None
 
     def construct_with(self, make: Callable[..., Any]) -> None:
-        """Use a blocking stand-in instead of the system's Client."""
+        """Construct clients with the synchronous factory `make` from now on, instead of the system's Client."""
         self._make, self._is_async = partial(make, self._nodes, self._routes), False
 
     def extend_timeouts(self, extra_s: float) -> None:
@@ -239,6 +239,9 @@ class UserClient:
 
 
 def describe(error: BaseException) -> str:
-    """Return an error in one short line. It is cut between words, since half a password could not be hidden."""
+    """Return an error as one short line.
+
+    A long message is cut between words, because a password that is cut in half could not be masked.
+    """
     text = " ".join(f"{type(error).__name__}: {error}".split()).removesuffix(":")
     return text if len(text) <= 200 else re.sub(r" \S{0,120}$", "", text[:201])[:200]

@@ -43,7 +43,10 @@ class ClientRoutes:
                 setattr(self, name, True)
 
     def watch(self) -> None:
-        """Begin to watch. Connections of the calling task and its children are the harness' own."""
+        """Start to record the clients' connections.
+
+        Connections that the calling task and its children open belong to the harness, and not to a client.
+        """
         _install()
         GIVEN.set("")
         _WATCHING.append(self)

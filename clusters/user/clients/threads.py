@@ -33,9 +33,10 @@ class Overdue(BaseException):
 
 
 class Blocking:
-    """A call for the awaiting coroutine's thread.
+    """An awaitable for a blocking call, which runs in the thread of the coroutine that awaits it.
 
-    deadline_s: on time.monotonic. returned: if the call was left behind, done once it has returned
+    deadline_s: the deadline, on the clock of time.monotonic
+    returned:   for a call that was abandoned after its deadline, a future that is done when the call returns
     """
 
     __slots__ = ("arguments", "deadline_s", "function", "returned")
