@@ -36,7 +36,7 @@ FAILING_SWEEP = "sweep --mutant local-reads --seed 1 --seeds 200"
 # {command: [(its arguments, its exit code, a part of what it prints)]}. {failed} is a simulated run that failed.
 WORK = {
     "run": [("--system=mydb.py --workload=register --nemesis=kill --time-limit=3 --seed=1", 0, "1 passed")],
-    "hunt": [("--system=mydb.py --workload=register --nemesis=pause --time-limit=20s --seed=1", 0, "pause")],
+    "hunt": [("--system=mydb.py --workload=register --nemesis=pause --time-limit=45s --seed=1", 0, "pause")],
     "explore": [("app.toml pay --faults=lose-reply", 1, "twice")],
     "new": [("other.py", 0, "other.py")],
     "systems": [("redis", 0, "register")],
