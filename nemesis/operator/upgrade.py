@@ -132,6 +132,8 @@ class Upgrade(BaseNemesis):
             return never_injected()
         begun, before = (note, None) if isinstance(note, Evidence) else note  # the stop may have failed
         (node,) = begun.nodes
+        # The heal of an overlapping fault may have started the node and freed it. It must stay ours until the proof.
+        force.silence([node], "down")
         started = await cluster.start_nodes([node])
         try:
             after = await cluster.program(node, wait=True)
