@@ -12,9 +12,10 @@ import pytest
 pytestmark = pytest.mark.long  # the other stages, which run from the source, leave them out
 
 ROOT = Path(__file__).parents[1]
-# {page: the exit codes of its commands}
+# {page: the exit codes of its commands}. Whether a short hunt meets its bug depends on the seed.
+HUNT = "0 or 1"
 PAGES = {
-    "README.md": [0, 0, 0, 1, 1, 0, 0, 0, 1],
+    "README.md": [0, 0, 0, 1, 1, 0, 0, HUNT, 1],
     "docs/applications.md": [1],
     "docs/no-test-code.md": [0, 1, 1, 0, 1],
     "docs/races.md": [1, 0],
@@ -52,7 +53,7 @@ def test_every_block_does_what_the_page_says(page, tmp_path):
                 if not ELSEWHERE.search(command):
                     code, said = run(command, tmp_path)
                     assert [it for it in SHOWN.findall(shown) if it not in said] == [], said
-                    codes.append(code)
+                    codes.append(HUNT if " hunt " in command and code in (0, 1) else code)
                     print(f"$ {command}\n{said[-2000:]}")
     assert codes == PAGES[page]
 
