@@ -147,11 +147,12 @@ class Scripted:
 
 def fate(store: Scripted, request: object_client.ObjectRequest) -> Any:
     """What becomes of a request to one worker with this store: the answer, or the exception."""
+    timeout_s = 0.5 if store.answer is None else 10.0  # only a silent store is meant to run into it
 
     async def scenario() -> Any:
         async with (
             _workers(a=store) as addresses,
-            _client(addresses, pinned="a", attempt_timeout_s=0.5) as client,
+            _client(addresses, pinned="a", attempt_timeout_s=timeout_s) as client,
         ):
             try:
                 return await client.submit(request)
