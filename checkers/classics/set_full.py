@@ -69,9 +69,14 @@ def set_full(history: History, *, linearizable: bool = False) -> Verdict:
     summary = f"{count(kinds['stable'], 'element')} stayed once known, {len(stale)} of them stale at first"
     removes = {}
     if judges_removes(history):
-        wrong, removes["removed"] = removed_elements(history, linearizable=linearizable)
+        wrong, removes["removed"], undecided = removed_elements(history, linearizable=linearizable)
         anomalies += wrong
         summary += f"; {count(removes['removed'], 'removed element')} stayed away"
+        if undecided:
+            warnings.append(
+                f"the final reads differ in {count(len(undecided), 'element')}, such as {undecided[0]!r}; a remove with"
+                " an unknown outcome may have taken effect between them, or the replicas have diverged"
+            )
     looked = kinds["stable"] + kinds["lost"]
     return conclude(
         NAME,

@@ -4,7 +4,8 @@ This holds only if the remove came after the add, at a replica that had the elem
 any other remove. The workload `set` ensures that condition, so removes are judged only in runs of that workload.
 
 Reads may be stale. So an element counts as having reappeared only if a final read, or the last read to start, shows it.
-A remove with an unknown outcome may take effect at any later time, or never.
+A remove with an unknown outcome may take effect at any later time, or never. But once a final read has missed the
+element, it is either removed or lost, so no later final read may show it.
 """
 
 from __future__ import annotations
@@ -26,10 +27,12 @@ class Removed(NamedTuple):
     """The result of checking the removed elements of a set.
 
     judged: the number of removes that were acknowledged before the last read started, and so could be checked
+    undecided: elements on which final reads differ, which a late effect of a remove with an unknown outcome can explain
     """
 
     anomalies: list[Anomaly]
     judged: int
+    undecided: Sequence[object] = ()
 
 
 def judges_removes(history: History) -> bool:
@@ -49,7 +52,8 @@ def removed_elements(history: History, *, linearizable: bool) -> Removed:
     for read in reads:
         for key in removes.keys() & map(identity, elements(read[1])):
             showing[key].append(read)
-    anomalies = []
+    anomalies, undecided = [], []
+    final = [read for read in reads if read[0].index in marks]
     for key, (remove, done) in removes.items():
         shown = showing[key]
         first = min(shown, key=lambda read: order(read[1]), default=None)
@@ -64,7 +68,24 @@ def removed_elements(history: History, *, linearizable: bool) -> Removed:
             )
         elif linearizable and key in asked:
             anomalies += _missed(asked[key], remove, shown, reads)
-    return Removed(anomalies, sum(done is not None and precedes(done, last) for _, done in removes.values()))
+        if not done and key in asked and (acknowledged := asked[key].acknowledged):
+            with_it = [read for read in shown if read[0].index in marks]
+            without = [it for it in final if it not in with_it and precedes(acknowledged, it[0])]
+            if pair := next(((a, b) for a in without for b in with_it if precedes(a[1], b[0])), None):
+                anomalies.append(_diverged(remove, *pair))
+            elif with_it and without:
+                undecided.append(remove.value)
+    judged = sum(done is not None and precedes(done, last) for _, done in removes.values())
+    return Removed(anomalies, judged, undecided)
+
+
+def _diverged(remove: Op, lacking: _Read, showing: _Read) -> Anomaly:
+    message = (
+        f"element {remove.value!r} is missing from the final {named_with_node(*lacking)}, but the later final"
+        f" {named_with_node(*showing)} shows it; {named(remove)} had an unknown outcome, but cannot explain both"
+    )
+    ops = remove.index, lacking[0].index, showing[0].index
+    return Anomaly("revived-element", message, ops, time_ns=showing[0].time_ns)
 
 
 def _back(remove: Op, done: Op, read: _Read, shown: Sequence[_Read], reads: Sequence[_Read]) -> Anomaly:

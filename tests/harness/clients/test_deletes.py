@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from crosswind.checkers.classics.set_full import set_full
-from crosswind.checkers.history import History
+from crosswind.checkers.history import History, Op
 from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.runs.deletes import about_deletes
 from crosswind.checkers.verdict import Validity
@@ -131,3 +131,27 @@ def test_a_client_removes_only_what_its_present_connection_has_shown():
         asyncio.run(workload.call(one, "add", element))
         one.connected = connected
         assert (removes(other), removes(one)) == ([], expected)
+
+
+@pytest.mark.parametrize(
+    ("final_reads", "valid", "warns"),
+    [
+        ([[1, 2], [1, 2]], Validity.YES, False),
+        ([[1], [1]], Validity.YES, False),
+        ([[1, 2], [1]], Validity.YES, True),
+        ([[1], [1, 2]], Validity.NO, False),
+    ],
+)
+def test_a_remove_with_an_unknown_outcome_does_not_excuse_replicas_that_differ(final_reads, valid, warns):
+    calls = [
+        ("add", 1, "ok"),
+        ("add", 2, "ok"),
+        ("remove", 2, "info"),
+        *(("read", it, "ok") for it in final_reads),
+    ]
+    ops = []
+    for process, (f, value, end) in enumerate(calls):
+        ops.append(Op(len(ops), len(ops), process, "invoke", f, None if f == "read" else value))
+        ops.append(Op(len(ops), len(ops), process, end, f, value))
+    verdict = set_full(History(ops, facts={"deletes": {"set": {}}, "final_reads": {"ops": [6, 8]}}))
+    assert (verdict.valid, bool(verdict.warnings)) == (valid, warns)
