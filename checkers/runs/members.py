@@ -39,17 +39,12 @@ def members(history: History) -> Verdict:
         else:
             anomalies.append(Anomaly("members-disagree", said, time_ns=until_ns))
     proven = sum(fault.took_effect for fault in changes)
-    # A hunt's run may prove other faults and skip this one. `coverage` warns then, and the hunt does not count it.
-    is_compared = proven or "last_members" in history.facts
-    is_empty = not is_compared and not any(fault.took_effect for fault in history.faults())
     return conclude(
         NAME,
-        f"the nodes agreed about the members after {count(proven, 'replacement')}"
-        if is_compared
-        else "no member was replaced, so nothing was compared",
+        f"the nodes agreed about the members after {count(proven, 'replacement')}",
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=["no member was replaced"] if is_empty else [],
+        vacuous=[] if proven or "last_members" in history.facts else ["no member was replaced"],
         evidence={"host_too_slow": only_too_slow(unknown)},
     )
 

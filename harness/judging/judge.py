@@ -68,6 +68,10 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
         if run.history.facts.get("workers") == []:  # a swarm's cluster need not have any
             names.discard("workers")
     verdicts = [_check(name, CHECKERS[name], run.history) for name in CHECKERS if name in names]
+    if run.history.facts.get("back_to_back", {}).get("may_skip"):
+        # Such a run may leave a fault out, and `coverage` says so. That fault's checker then has nothing to judge.
+        optional = _checkers_of_nemeses(run)
+        verdicts = [it for it in verdicts if it.checker not in optional or it.valid is not Validity.VACUOUS]
     verdicts += _of_parts(run, options) if parts else model_verdicts(run, **options)
     verdicts += _own_verdicts(run)
     if stopped := run.history.facts.get("stopped_early"):

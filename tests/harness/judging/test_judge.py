@@ -72,3 +72,10 @@ def test_a_checker_that_fails_has_not_judged(all_fine: dict[str, Any], trouble: 
     all_fine["monotone"] = failing
     doubtful = [verdict for verdict in judge(run()) if verdict.valid is not Validity.YES]
     assert [(verdict.checker, verdict.valid) for verdict in doubtful] == [("monotone", Validity.UNKNOWN)]
+
+
+@pytest.mark.parametrize(("may_skip", "said"), [(False, ["vacuous"]), (True, [])])
+def test_members_that_nothing_has_changed_are_never_green(may_skip: bool, said: list[str]) -> None:
+    judged = run(nemeses=["pause", "membership"])
+    judged.history.facts["back_to_back"] = {"may_skip": may_skip}
+    assert [it.valid for it in judge(judged) if it.checker == "members"] == said
