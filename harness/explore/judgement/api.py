@@ -29,7 +29,7 @@ from crosswind.harness.explore.ending import reporting, search_within
 from crosswind.harness.explore.jobs import Jobs, count_jobs
 from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.learning import NotJudged
-from crosswind.harness.explore.judgement.own_files import written_since
+from crosswind.harness.explore.judgement.own_files import MOST_ENTRIES, written_since
 from crosswind.harness.explore.judgement.runner import CaseRunner
 from crosswind.harness.explore.judgement.searches import CaseProgress, FaultSearch, RaceSearch
 from crosswind.harness.explore.points import ALL, Selection, fault_names
@@ -261,7 +261,11 @@ class _Search:
             try:
                 began_s = time.time()
                 expected = runner.expected
-                if self.folder and (files := written_since(self.folder, began_s)):
+                files, is_whole = written_since(self.folder, began_s) if self.folder else ([], True)
+                if not is_whole:
+                    said = f"only the first {MOST_ENTRIES:,} entries were searched for written files"
+                    whole.account.leave_out(BLIND_SPOTS, "your folder", said)
+                if files:
                     said = f"files of yours that are neither judged nor reset: {', '.join(files[:3])}"
                     progress.say(f"{case.name} writes {said}")
                     whole.account.leave_out(BLIND_SPOTS, case.name, f"it writes {said}")

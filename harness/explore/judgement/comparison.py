@@ -123,7 +123,10 @@ class Comparison:
             self.unjudged[f"`{name}` is not judged since `ignore` names it"] = None
             return False
         # A time that is set beside other values says no more than these do.
-        return not (fact.kind == "update" and _is_last_use(path, leaf))
+        if fact.kind == "update" and _is_last_use(path, leaf):
+            self.unjudged[f"`{name}` is not judged since it looks like the time of a last use"] = None
+            return False
+        return True
 
     def match(self, state: State, wanted: State, *, in_race: bool = False) -> Match:
         """Compare a state with one of a run without faults."""

@@ -56,11 +56,16 @@ class UnderFault:
         done = self._match(state, self._once.state)
         if not done.differences:
             # A call that was lost on its way to a stub may be cancelled to be safe, and then be made again.
-            undone = self._comparison.undone(state, self._once.state)
-            if undone := [it for it in undone if not it.table.startswith(f"{self._point.target}:")]:
+            undoing = self._comparison.undone(state, self._once.state)
+            if undone := [it for it in undoing if not it.table.startswith(f"{self._point.target}:")]:
                 said = f"its work stays although it has taken it back: {clause(undone)}"
                 return self._finding(
                     Rule.ATOMIC, f"{self._name} {answered(reply)} {self._after}; {said}", undone
+                )
+            if undoing:
+                self.excused.append(
+                    f"{self._name} can keep its work and call {self._point.target} to take it back;"
+                    " that is right only if the call that the fault hit had no effect"
                 )
             return None if is_success else self._refused(reply, state)
         if is_success:
@@ -152,7 +157,12 @@ class UnderFault:
         if len(calls) > len(usual) and not self._comparison.match(state, self._twice.state).differences:
             self.excused.append(f"{self._name} retries by itself, and its work is then done twice")
             return True
-        return any(not self._comparison.match(state, it).differences for it in self._expected.between_calls)
+        if any(not self._comparison.match(state, it).differences for it in self._expected.between_calls):
+            self.excused.append(
+                f"{self._name} can end between two of its requests, and leave the work of the first"
+            )
+            return True
+        return False
 
     def stays_alive(self, runs: int, *, is_known_to_break: bool) -> Finding | None:
         """Check that the application still works after a fault. Return a finding if it does not.

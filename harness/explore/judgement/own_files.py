@@ -11,9 +11,9 @@ MOST_ENTRIES = 20_000
 _NO_WORK = re.compile(r"\..*|__pycache__|node_modules|venv|reports|logs?|tmp|cache|.*\.(log|out|pid)")
 
 
-def written_since(folder: Path, since_s: float) -> list[str]:
-    """Return the files that have changed since a time of the wall clock. The search goes from the top down."""
-    queue, found = [folder], []
+def written_since(folder: Path, since_s: float) -> tuple[list[str], bool]:
+    """Return the files that have changed since a time of the wall clock, and whether the search saw all folders."""
+    queue, found, is_whole = [folder], [], True
     for path in queue:
         with contextlib.suppress(OSError):
             if path.is_file():
@@ -23,4 +23,6 @@ def written_since(folder: Path, since_s: float) -> list[str]:
                     queue += [
                         Path(it) for it in entries if not (it.is_symlink() or _NO_WORK.fullmatch(it.name))
                     ]
-    return sorted(found)
+            else:
+                is_whole = False
+    return sorted(found), is_whole

@@ -408,3 +408,33 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
     result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
     assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"] and result.exit_code == 1
     assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
+
+
+def test_a_time_that_is_lost_beside_other_work_is_named_as_not_judged():
+    def billed(**more):
+        return (
+            Change(
+                "plans",
+                "1",
+                {"paid": 0, "last_billed_at": None},
+                {"paid": 1, "last_billed_at": None} | more,
+                "postgres",
+                False,
+            ),
+        )
+
+    comparison, usual = Comparison(Rules(), ()), billed(last_billed_at=NOW)
+    comparison.learn([usual] * 2)
+    assert not comparison.match(billed(), usual).differences
+    assert any("plans.last_billed_at" in it for it in comparison.unjudged)
+    assert comparison.match(billed(last_billed_at=NOW, paid=2), usual).differences
+
+
+def test_a_refund_after_a_fault_on_its_own_link_is_listed_as_excused():
+    bench = bench_of(
+        [ORDER, CHARGE], [ORDER, CHARGE] * 2, (ok(), ok()), [ORDER, CHARGE, call("POST /refunds")]
+    )
+    expected = Expected(bench, Case((Action("order", print),)), {})
+    under_fault = UnderFault(bench, expected, Point("lose-reply", "api", "bank", "x"))
+    assert not under_fault.judge(ok(), may_repeat=False)
+    assert any("keep its work and call bank" in it for it in under_fault.excused)
