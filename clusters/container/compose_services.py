@@ -1,4 +1,4 @@
-"""What the services of a Compose file are: stores, servers, workers, and jobs that run once."""
+"""Classifies the services of a Compose file as stores, servers, workers, or jobs that run once."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Service:
 
     @property
     def once(self) -> bool:
-        """Whether the service is a job that runs to completion at startup. Such a job is not a node."""
+        """Tell whether the service is a job that runs to completion at startup. Such a job is not a node."""
         return self.kind == "once"
 
     def __str__(self) -> str:

@@ -1,4 +1,4 @@
-"""What a Compose file says about when its services start, are ready, and start again."""
+"""Reads from a Compose file when its services start, are ready, and start again."""
 
 from __future__ import annotations
 

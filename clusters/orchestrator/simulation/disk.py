@@ -196,7 +196,7 @@ class SimDisk:
 
     @property
     def _is_whole(self) -> bool:
-        """Whether the log file exists, and has neither a torn end nor a flipped bit."""
+        """Tell whether the log file exists, and has neither a torn end nor a flipped bit."""
         return self.exists and not self._tail and not self._flipped
 
     def _remembered(self) -> Recovered:

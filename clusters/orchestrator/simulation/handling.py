@@ -19,7 +19,7 @@ from crosswind.system.orchestrator.raft.roles import State
 
 @dataclass(slots=True)
 class _Tenure:
-    """What a leader's followers have told it in one term.
+    """The replies that a leader has received from its followers in one term.
 
     boot, term:   the boot and the term in which the node leads
     acknowledged: {follower: the last entry that it has acknowledged}

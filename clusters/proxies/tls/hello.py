@@ -17,7 +17,7 @@ class NoHello(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """What a ClientHello asks for: `server_name` is the name in SNI, or "", and `protocols` is the ALPN offer."""
+    """A parsed ClientHello. `server_name` is the name in SNI, or "", and `protocols` is the ALPN offer."""
 
     server_name: str
     protocols: tuple[str, ...]

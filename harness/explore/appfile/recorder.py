@@ -63,7 +63,7 @@ class Write:
 
 @dataclass(repr=False)
 class Recording:
-    """What the recorder has seen.
+    """The record of the requests that have passed the recorder.
 
     unchanged: the requests other than GET that changed nothing, by name and status
     passed:    {the name of a request that could not be recorded: why not}

@@ -1,4 +1,4 @@
-"""What is explored without assertions: actions, their replies, and the options of the rules."""
+"""Defines the actions that are explored without assertions, their replies, and the options of the rules."""
 
 from __future__ import annotations
 
