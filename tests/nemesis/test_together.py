@@ -27,6 +27,17 @@ def inject(cluster: FakeCluster, asked: Step) -> Evidence:
     return wait(NEMESES[asked.nemesis].inject(cluster, asked))
 
 
+def inject_in_virtual_time(cluster: FakeCluster, asked: Step) -> Evidence:
+    """Inject a fault that waits until its deadline, without waiting."""
+    said = []
+
+    async def play() -> None:
+        said.append(await NEMESES[asked.nemesis].inject(cluster, asked))
+
+    VirtualClock().run(play())
+    return said[0]
+
+
 def heal(cluster: FakeCluster, asked: Step) -> Evidence:
     return wait(NEMESES[asked.nemesis].heal(cluster, asked))
 
@@ -195,7 +206,7 @@ def test_only_a_minority_is_ever_wiped(size) -> None:
 def test_a_node_keeps_its_files_unless_the_others_serve_without_it() -> None:
     cluster, wipe = FakeCluster(), step("wipe", "one", pick=0.5)
     in_force(cluster).succeeded = lambda: 0
-    inject(cluster, wipe)
+    inject_in_virtual_time(cluster, wipe)
     assert "so it kept its files" in heal(cluster, wipe).summary
     assert not cluster.damaged and cluster.states[B] == "S"
 
@@ -260,4 +271,4 @@ def test_whatever_is_drawn_everything_is_whole_again_at_the_end() -> None:
 def test_the_first_wipe_hits_the_first_node(seed) -> None:
     cluster = FakeCluster()
     wipe = NEMESES["wipe"].plan(Random(seed), Setting(cluster.nodes, 20, {"wipe"}), 0)[0]
-    assert inject(cluster, wipe).nodes == (cluster.nodes[0],)
+    assert inject_in_virtual_time(cluster, wipe).nodes == (cluster.nodes[0],)
