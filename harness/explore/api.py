@@ -148,7 +148,10 @@ def explore(
     __tracebackhide__ = True
     if judge is not False:
         if check is not None or not (judge is True or isinstance(judge, Rules)):
-            raise PlanError(f"judge={judge!r:.80}: expected True or crosswind.Rules(…), and no `check`")
+            raise PlanError(
+                f"judge={judge!r:.80}: expected True or crosswind.Rules(…);"
+                " `judge` cannot be combined with `check`"
+            )
         cases, line = cases_of(scenario, faults), _command(str, None)
         judged = explore_cases(
             system, cases, Rules() if judge is True else judge, faults, title=cases[0].name, command=lambda _: line,
@@ -158,7 +161,10 @@ def explore(
         )  # fmt: skip
         return _announce(judged, judgement.summary(judged))
     if isinstance(scenario, tuple):
-        raise PlanError("two scenarios race only with judge=True; otherwise call app.together in one")
+        raise PlanError(
+            "two scenarios race only with judge=True; pass that option,"
+            " or write one scenario that calls app.together"
+        )
     on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
     names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
     others, is_race = [it for it in names if it != RACE], RACE in names
@@ -167,9 +173,11 @@ def explore(
         check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
         limits = limits_of(fail_fast, time_limit_s)
         if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
-            raise PlanError(f"depth={depth!r}: expected 1, or without `check` 2")
+            raise PlanError(f"depth={depth!r}: expected 1 or 2; with `check`, only 1 is supported")
         if is_race and (on_disk or depth != 1):
-            raise PlanError(f'"{RACE}" goes with neither `check` nor depth=2; explore these in another call')
+            raise PlanError(
+                f'"{RACE}" cannot be combined with `check` or depth=2; explore races in a separate call'
+            )
         chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
         run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = local_system(system), links_of(allow_gaps)
@@ -179,7 +187,10 @@ def explore(
                 "disk calls are explored only in local roles; for a Compose file, leave `check` out"
             )
         if decrypt and on_disk:
-            raise PlanError("with `check`, the faults hit disk calls and no exchanges; leave decrypt out")
+            raise PlanError(
+                "decrypt has no effect with `check`, which injects faults at disk calls and not at exchanges;"
+                " leave decrypt out"
+            )
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
         hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
         new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
@@ -243,7 +254,9 @@ def _of_races(
     if type(switches) is not int or switches < 0:
         raise PlanError(f"switches={switches!r}: expected a whole number from 0")
     if selects:
-        raise PlanError(f"`only` and `skip` select faults, not orders; for one order, set {TRIAL_VARIABLE}")
+        raise PlanError(
+            f"`only` and `skip` select faults, not the orders of a race; to try one order, set {TRIAL_VARIABLE}"
+        )
     explorer = partial(RaceExplorer, runner, run, budget_s=budget_s or 60.0)
     return lambda result, progress, chosen: explorer(result, progress).explore(chosen)
 

@@ -48,7 +48,8 @@ def local_system(system: Any) -> Any:
         Description.of(described).is_local or Description.of(described).way == "compose"
     ):
         raise PlanError(
-            "explore needs local roles or a Compose file; for a server that runs already, use crosswind.External"
+            "explore needs local roles or a Compose file; for a server that is already running,"
+            " use crosswind.External"
         )
     return described
 

@@ -73,7 +73,7 @@ class Selection:
         )
         for fault in self._faults or [""] * (not in_orders):
             if fault not in self._sides:
-                where = "at a disk call, which `check` asks for" if on_disk else "on one exchange"
+                where = "at a disk call (`check` selects disk calls)" if on_disk else "on one exchange"
                 hint = ". To try it at each disk call, pass check=" * (fault in AT_DISK)
                 hint += '. To try the orders of concurrent requests, write "race"' * fault.lower().startswith(
                     "rac"

@@ -344,7 +344,7 @@ class Runner:
         if trial.vanished:
             listed = "; ".join(f"{source} -> {target}: {label}" for source, target, label in trial.vanished)
             raise NotInTime(
-                f"a regular exchange did not come back within {within_s:g} s (recover_s): {listed}"
+                f"a regular (periodic) exchange was not seen again within {within_s:g} s (recover_s): {listed}"
             )
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:

@@ -136,7 +136,7 @@ class App:
 
     def _new_session(self) -> Session:
         if self._started and self._session.loop.is_open:
-            raise PlanError("this system runs already; call crosswind.start again for another")
+            raise PlanError("this system is already running; for a second one, call crosswind.start again")
         early = self._early
         try:
             if early and early.loop.do(early.has_started_early()):
@@ -217,7 +217,8 @@ class App:
         book = self.node(name, direct=direct).address
         if (port := port or next(iter(book), "")) not in book:
             raise PlanError(
-                f"{name} has no port {port}".strip() + f"; its role names: {', '.join(book) or 'none'}"
+                f"{name} has no port {port}".strip()
+                + f"; its role has these ports: {', '.join(book) or 'none'}"
             )
         return book[port]
 
@@ -230,7 +231,7 @@ class App:
         try:
             return str(self.eventually(lambda: session.loop.do(find_leader(session.cluster)), within_s))
         except NotInTime as error:
-            raise NotInTime(f"no node leads within {within_s:g} s") from error.__cause__
+            raise NotInTime(f"no node became leader within {within_s:g} s") from error.__cause__
 
     def output(self, name: str) -> str:
         """Return what the nodes of this name have written, in all their starts."""
@@ -338,7 +339,9 @@ class App:
             steps = self._steps.of(nemesis, source or getattr(kind, "aim", source), target, options)
             return OfSteps(self._session, f"{nemesis.name} {ends}".strip(), steps)
         if kind not in (*AT_EXCHANGE, "reset"):
-            raise PlanError(f"{kind} is no fault of one exchange; these are: {', '.join(AT_EXCHANGE)}, reset")
+            raise PlanError(
+                f"{kind} is not a fault on one exchange; choose from: {', '.join(AT_EXCHANGE)}, reset"
+            )
         if options or not target:
             raise PlanError(f"{kind} takes a caller and a server, and the options at, exact, nth and wait_s")
         links, wait_s, late_s = (
@@ -349,7 +352,8 @@ class App:
         aim = Aim(kind, links, at, exact, nth, wait_s, distinct, before, after, late_s)
         for node in {server for _, server in links} & {*self.external} if kind == "restart" else ():
             raise PlanError(
-                f"{node} runs already, so restart cannot hit it; make it a role that Crosswind starts"
+                f"{node} is an external server, so Crosswind cannot restart it;"
+                " make it a role that Crosswind starts"
             )
         return AtExchange(self._session, f"{kind} {ends}", aim, self._steps)
 

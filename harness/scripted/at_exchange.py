@@ -77,16 +77,21 @@ class Aim:
 
     def __post_init__(self) -> None:
         if type(self.at) is not str or len(self.at) > 4096:
-            raise PlanError('at must be a text of up to 4096 characters, such as at="INCR"')
+            raise PlanError('`at` must be a string of up to 4096 characters, such as at="INCR"')
         if type(self.nth) is not int or self.nth < 1:
             raise PlanError(f"nth is {self.nth!r}; expected a whole number from 1")
         if self.before and self.kind not in ALSO_BEFORE:
-            raise PlanError(f"{self.kind} has only one moment; before=True is for {', '.join(ALSO_BEFORE)}")
+            raise PlanError(
+                f"{self.kind} does not support before=True; only these faults do: {', '.join(ALSO_BEFORE)}"
+            )
         if self.after is not None and not isinstance(self.after, AtExchange):
-            raise PlanError("after must be a fault on one exchange, as in `with app.fault(…) as first`")
+            raise PlanError(
+                "`after` must be a fault on one exchange, such as `first` in `with app.fault(…) as first`"
+            )
         if any(target == CLIENT for _, target in self.links):
             raise PlanError(
-                f'{self.kind}: "client" serves nothing; name the caller first, and then the server'
+                f'{self.kind}: "client" is this test and cannot be the server; name the caller first,'
+                " and then the server"
             )
         if self.kind == "crash" and any(source == CLIENT for source, _ in self.links):
             raise PlanError(
@@ -99,9 +104,9 @@ def traps_of(session: Session) -> Traps:
     traps: Traps | None = getattr(session.cluster, "traps", None)
     if traps is None:
         raise PlanError(
-            "single exchanges are seen only between local nodes of your own system, and on hosts only if it has"
-            ' `roles`; for a Compose file with `nodes`, pass network="proxies"; for a server that runs already, use'
-            " crosswind.External"
+            "single exchanges are seen only between local nodes of your own system,"
+            ' and with network="hosts" the system must have `roles`; for a Compose file with `nodes`,'
+            ' pass network="proxies"; for a server that is already running, use crosswind.External'
         )
     return traps
 
@@ -124,7 +129,8 @@ class AtExchange(Block):
         self._first = first = aim.after if isinstance(aim.after, AtExchange) else None
         if first and (first._number < 0 or first._session is not self._session):
             raise PlanError(
-                "the fault in `after` has not begun on this system; put this block within that one"
+                "the fault in `after` has not begun on this system; put this `with` block inside the block of"
+                " that fault"
             )
         self._number, self._since = await self._traps.set(
             aim.kind,

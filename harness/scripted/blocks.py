@@ -99,12 +99,17 @@ class OfSteps(Block):
     def _expect_free(self, step: Step) -> None:
         state = in_force(self._session.cluster).silenced.get(step.aim)
         if state and (state, step.nemesis) != ("paused", "kill"):
-            raise PlanError(f"{self._name}: {step.aim} is {state} already; end that block first")
+            raise PlanError(
+                f"{self._name}: {step.aim} is {state} already; first end the `with` block of the earlier fault"
+            )
         if any(
             other.nemesis == step.nemesis and set(other.links) & set(step.links)
             for other in self._session.active
         ):
-            raise PlanError(f"{self._name}: these links have that fault already; end that block first")
+            raise PlanError(
+                f"{self._name}: these links already have this fault; first end the `with` block of the earlier"
+                " fault"
+            )
 
     async def end(self, *, failed: bool) -> str:
         roles, self.evidence = self._session.cluster.roles, []

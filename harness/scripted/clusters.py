@@ -33,7 +33,9 @@ Maker = Callable[[Path], Cluster]
 def system_of(given: Any, roles: Mapping[str, Any]) -> Any:
     """Return the object that describes the system, or the orchestrator's name. Raises PlanError."""
     if given is not None and roles:
-        raise PlanError(f"start got a system and {', '.join(roles)}=; give it either a system or roles")
+        raise PlanError(
+            f"start got both a system and roles ({', '.join(roles)}); give it either a system or roles"
+        )
     if given == ORCHESTRATOR:
         return given
     if roles or isinstance(given, Mapping):
@@ -44,7 +46,7 @@ def system_of(given: Any, roles: Mapping[str, Any]) -> Any:
         raise PlanError(str(error)) from None
     if (said := Description.of(system)).way is None:
         raise PlanError(
-            f"{type(system).__name__} is no system: expected a class with one of {', '.join(WAYS)},"
+            f"{type(system).__name__} is not a system: expected a class with one of {', '.join(WAYS)},"
             f" or roles, as in start(db=crosswind.Redis()){said.hint()}"
         )
     return system
@@ -79,7 +81,9 @@ def maker(
             "register", ("kill", *["power-off"] * disks, *["minio"] * store), seed, cluster, nodes=nodes
         )
         if plan.cluster == SIMULATOR:
-            raise PlanError('a script needs real time; use cluster="local" or "docker"')
+            raise PlanError(
+                'a script needs real time, so it cannot run in the simulator; use cluster="local" or "docker"'
+            )
         plan.subject.check_machine(plan)
         return lambda directory: system_under_test(plan).cluster(plan, directory)
     if cluster != "local" or store:
@@ -95,12 +99,17 @@ def maker(
     host.check_limits()
     if is_stack:
         if disks:
-            raise PlanError(f"disks=True needs `nodes` in the class, and no network={SIDE_CONTAINER!r}")
+            raise PlanError(
+                "disks=True needs `nodes` in the system's class, and does not work with"
+                f" network={SIDE_CONTAINER!r}"
+            )
         return partial(_new_stack, said, seed)
     how: dict[str, Any] = {"scripted": True, "decrypt": decrypt}
     if disks:
         if not hasattr(backend, "check_disks"):
-            raise PlanError("a system that runs already keeps its own disks; leave disks=True out")
+            raise PlanError(
+                "Crosswind cannot replace the disks of a system that is already running; leave disks=True out"
+            )
         backend.check_disks()
         how["disks"] = True
     return partial(new_cluster, said, network, seed, nodes, **how)

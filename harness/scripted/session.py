@@ -131,7 +131,7 @@ class Session:
             if isinstance(self.cluster, StackCluster):
                 remedy = 'give its service `restart: always`, or in `services` the kind "once"'
             said = [
-                f"{facts['node']} ended by itself with code {facts['code']} (if it may, {remedy})"
+                f"{facts['node']} ended by itself with code {facts['code']} (if that is expected, {remedy})"
                 + self._last_lines(facts["node"])
                 for facts in exits
             ]

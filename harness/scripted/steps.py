@@ -94,11 +94,16 @@ class Steps:
         if source == "":
             return [self._step(nemesis, options, aimed=False)]
         if name in NEMESES and name not in AIMABLE:
-            raise PlanError(f"{name} cannot be aimed at one end; name {'two' if of_links else 'none'}")
+            raise PlanError(
+                f"{name} cannot be aimed at one end; name {'two ends' if of_links else 'no role or node'}"
+            )
         nodes = self.nodes(source)
         if not of_links:
             for node in getattr(self._cluster, "external", {}).keys() & nodes:
-                raise PlanError(f"{node} runs already, so {name} cannot hit it; harm its connections instead")
+                raise PlanError(
+                    f"{node} is an external server, so {name} cannot hit it;"
+                    " inject a fault into its connections instead"
+                )
         elif not isinstance(source, str):
             return self.of(
                 nemesis, nodes, [node for node in self._cluster.nodes if node not in nodes], options

@@ -68,7 +68,7 @@ class Together:
     def _run(self, functions: Sequence[Function], loop: asyncio.AbstractEventLoop | None) -> list[object]:
         __tracebackhide__ = True
         if not self._busy.acquire(blocking=False):
-            raise PlanError("together runs already; give all functions to one call")
+            raise PlanError("app.together is already running; give all functions to one call")
         self.calls += 1
         futures: dict[int, Future[object]] = {}
 
@@ -108,7 +108,7 @@ class InOrder(Block):
             SystemCluster.name,
             StackCluster.name,
         ):
-            raise PlanError('steps have an order only between roles behind proxies; use network="proxies"')
+            raise PlanError('steps can be ordered only between roles behind proxies; use network="proxies"')
         try:
             self._order = deque(parse_order(order))
         except ValueError as error:
@@ -125,7 +125,7 @@ class InOrder(Block):
 
     async def begin(self) -> None:
         if self._together.order:
-            raise PlanError("another order is in force; end that block first")
+            raise PlanError("another order is in force; first end the `with` block of that order")
         self.workers = await self._session.cluster.find_workers()
         self._together.order = self
 
@@ -194,4 +194,6 @@ def _check(functions: Sequence[object]) -> None:
             "together takes 1 to 26 functions without arguments, as in together(buy, lambda: sell(key))"
         )
     if any(inspect.isgeneratorfunction(it) or inspect.isasyncgenfunction(it) for it in functions):
-        raise PlanError("a function of together is a generator, so it would never run; remove its `yield`")
+        raise PlanError(
+            "a function passed to app.together is a generator, so it would never run; remove its `yield`"
+        )

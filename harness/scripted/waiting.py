@@ -96,7 +96,8 @@ class Waiting:
         said = f"raises {describe(error)}" if error else f"returns {answer!r:.200}"
         failure = (
             AssertionError(
-                f"not true for {self._limit_s:g} s: after {max(0, passed_s):.2f} s the check {said}"
+                f"the check did not stay true for {self._limit_s:g} s: after {max(0, passed_s):.2f} s the check"
+                f" {said}"
             )
             if self._stays
             else NotInTime(

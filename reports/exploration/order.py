@@ -63,7 +63,9 @@ def parse_order(text: str) -> list[str]:
     """Parse the short form that `spell_order` returns. Raises ValueError."""
     rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&]?)", it) for it in str(text).split()]
     if not isinstance(text, str) or not all(rows):
-        raise ValueError(f'{text!r:.80} is no order; expected actors and their steps, such as "A:2 B:5 A:3"')
+        raise ValueError(
+            f'{text!r:.80} is not a valid order; expected actors and their steps, such as "A:2 B:5 A:3"'
+        )
     return [turn for it in rows if it for turn in (*[it[1]] * (int(it[2]) - 1), it[1] + it[3])]
 
 

@@ -170,7 +170,7 @@ def test_checks(app):
         app.eventually(list, within_s=0.05)
     assert str(late.value).endswith(f"(eventually at test_faults.py:{late.tb.tb_lineno})")
     assert app.stays(lambda: 1, for_s=0.05) == 1
-    with pytest.raises(AssertionError, match="not true for 30 s"):
+    with pytest.raises(AssertionError, match="did not stay true for 30 s"):
         app.stays(iter([1, 1, 0]).__next__, for_s=30)
     with pytest.raises(crosswind.NotInTime):
         asyncio.run(app.eventually(lambda: asyncio.sleep(0, False), within_s=0.05))
@@ -180,18 +180,18 @@ def test_mistakes_get_one_line(app):
     for said, mistake in {
         "it supports: partition": lambda: app.fault("lose-replies", "client", "db"),
         "there are: db, api, api-1": lambda: app.killed("bd"),
-        "is this test": lambda: app.fault("crash", "client", "db"),
+        "is this test; use lose-reply": lambda: app.fault("crash", "client", "db"),
         "caller first": lambda: app.fault("lose-reply", "db", "client"),
         "a caller and a server": lambda: app.fault("hang", "db"),
         "two different ends": lambda: app.partition("db", "db"),
-        "no fault of one exchange": lambda: app.fault("pause", "api", "db", at="add"),
+        "not a fault on one exchange": lambda: app.fault("pause", "api", "db", at="add"),
         "no option ms": lambda: app.fault("latency", "db", ms=5),
         "from 1 to 10000": lambda: app.fault("latency", "db", extra_ms=-5),
         "disks=True": lambda: app.fault("power-off", "db"),
         "no port admin": lambda: app.address("db", "admin"),
         "expected a function": lambda: app.eventually(True),
         "number of seconds": lambda: app.eventually(list, within_s=float("nan")),
-        "is no system": lambda: crosswind.start(object),
+        "is not a system": lambda: crosswind.start(object),
         "has not started": lambda: crosswind.start(app.system).address("db"),
     }.items():
         with pytest.raises(PlanError, match=said):

@@ -81,7 +81,7 @@ def test_a_server_that_runs_already(app):
     with crosswind.start(db=theirs, api=crosswind.Program(TALLY + " {db}", port=7300)) as front:
         with front.fault("lose-reply", "api", "db"):
             assert ask(front.address("api"), "add a") == ""
-        with pytest.raises(PlanError, match="db runs already"):
+        with pytest.raises(PlanError, match="db is an external server"):
             front.killed("db")
     assert ask(app.address("db"), "get a") == "1"
     with app.killed("db"), pytest.raises(ClusterError, match="start that server first"):

@@ -36,8 +36,8 @@ def with_roles(file: AppFile) -> AppFile:
     running = {holders.role_of(name): it for name, it in stack.services.items() if not it.once and it.count}
     if not any(it.login for it in running.values()):
         raise PlanError(
-            f"{file.path}: no service is PostgreSQL, MySQL or Redis, so nothing could be judged; if one is, say so in"
-            ' an app.toml: services.db = "postgres"'
+            f"{file.path}: no service is recognized as PostgreSQL, MySQL or Redis, so nothing could be judged;"
+            ' if a service is one of these, declare it in an app.toml: services.db = "postgres"'
         )
     programs = [name for name, it in running.items() if not it.login]
     expect_roles("restart", file.rules.restart, programs, "a program")

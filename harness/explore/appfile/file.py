@@ -190,9 +190,9 @@ def _table(path: Path) -> dict[str, Any]:
     except OSError as error:
         raise PlanError(f"{error.strerror}; `crosswind new app.toml` writes an example") from None
     except UnicodeError:
-        raise PlanError("this is no text in UTF-8; save it in that encoding") from None
+        raise PlanError("the file is not UTF-8 text; save it as UTF-8") from None
     except RecursionError:
-        raise PlanError("its values are nested too deeply; expected keys such as roles.db") from None
+        raise PlanError("the file's values are nested too deeply; expected keys such as roles.db") from None
     except tomllib.TOMLDecodeError as error:
         is_twice = re.search("overwrite|twice|redefine|mutate", str(error))
         remedy = "write key = \"text\" with plain quotes, or '''text''' if it has quotes or backslashes"
@@ -211,7 +211,9 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     if len({*map(variable, roles)}) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
     if not (compose or any(isinstance(it, StoreRole) for it in roles.values())):
-        raise PlanError('roles: none is a store, so nothing could be judged; add roles.db = "postgres"')
+        raise PlanError(
+            'roles: no role is a store, so nothing could be judged; add one, such as roles.db = "postgres"'
+        )
     for name, command in table.get("commands", {}).items():
         # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
         if name in KEYS:
@@ -251,11 +253,15 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
 def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
     if "compose" not in table:
         for key in table.keys() & _OF_COMPOSE.keys():
-            raise PlanError(f'{key}: this needs compose = "compose.yml" in place of the roles')
+            raise PlanError(
+                f"{key}: this key works only with a Compose file; remove the key,"
+                ' or replace the roles with compose = "compose.yml"'
+            )
         return None
     for key in table.keys() & {"roles", "front"}:
         raise PlanError(
-            f"{key}: the Compose file has the services and their ports; leave out this or `compose`"
+            f"{key}: this key cannot be combined with `compose`, since the Compose file has the services and"
+            " their ports; remove one of the two keys"
         )
     files = [path.absolute().parent / name for name in _listed(table["compose"])]
     for file in files:
@@ -281,7 +287,7 @@ def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
     table: dict[str, Any] = said if isinstance(said, dict) else {"store": said}
     is_address = re.search(r"://|:\d|^external$", str(table.get("store")), re.IGNORECASE)
     if is_address or (table.keys() & {"external", "url", "host", "address"} and "run" not in table):
-        raise PlanError(f"{key}: this names a server that runs already. {LOAD_A_DUMP}")
+        raise PlanError(f"{key}: this role names a server that is already running. {LOAD_A_DUMP}")
     if not isinstance(said, dict) and said not in STORES:
         raise PlanError(
             f"{key}: expected {STORE_KEYS['store'][1]}, or a service such as"
@@ -311,7 +317,9 @@ def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
     if "store" not in table:
         raise PlanError(f"{key}.store: missing; expected {STORE_KEYS['store'][1]}")
     if table["store"] not in ("postgres", "mysql") and len(table) > 1:
-        raise PlanError(f"{key}: only postgres and mysql have a dump or a database; fill it with `prepare`")
+        raise PlanError(
+            f"{key}: only postgres and mysql take the keys `dump` and `database`; fill this store with `prepare`"
+        )
     dump = (folder / table["dump"]).absolute() if "dump" in table else None
     if dump and not dump.is_file():
         raise PlanError(f"{key}.dump: there is no file {dump}; write one with pg_dump or mysqldump")
@@ -335,7 +343,7 @@ def expect_roles(key: str, names: Collection[str], roles: Collection[str], havin
     for name in names:
         if name not in roles:
             raise PlanError(
-                f"{key}: {name!r} is no role with {having}; there are: {', '.join(roles) or 'none'}"
+                f"{key}: {name!r} is not a role with {having}; choose from: {', '.join(roles) or 'none'}"
             )
 
 

@@ -36,16 +36,17 @@ def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
             if url["host"].strip("\"'") and not re.search(r"[${]", url["host"]) and not is_kept:
                 role = _role_for(file, url["kind"]) or "db"
                 raise PlanError(
-                    f"{file.path}: {key}: its {url['kind']} address leads past the roles; write"
-                    f" ${variable(role)}_URL, or ${variable(role)} for host and port. {LOAD_A_DUMP}"
+                    f"{file.path}: {key}: the {url['kind']} address does not point to a role that Crosswind"
+                    f" starts; write ${variable(role)}_URL, or ${variable(role)} for host and port."
+                    f" {LOAD_A_DUMP}"
                 )
     for key, text in scripts.items():
         for name, service in file.services.items():
             found = re.search(rf"(localhost|127\.0\.0\.1|0\.0\.0\.0|\[::1\]):{service.port}\b", text)
             if found and service.port not in (*file.entries.values(), *file.kept_ports):
                 raise PlanError(
-                    f"{file.path}: {key}: {found[0]} is not the copy of {name} that Crosswind starts, and may be"
-                    f" your own; write ${variable(name)}"
+                    f"{file.path}: {key}: {found[0]} is not the copy of {name} that Crosswind starts,"
+                    f" and may be your own server; write ${variable(name)} instead"
                 )
 
 
@@ -93,13 +94,14 @@ def check_calls(file: AppFile, app: App) -> None:
         if file.compose:
             if _OF_A_STORE.search(address) and not file.compose.may_reach:
                 raise PlanError(
-                    f"{node} calls {address}, which is outside the copy and may be your own database; point it at a"
-                    f" service, or consent with --may-reach={address.rpartition(':')[0]}"
+                    f"{node} calls {address}, which is outside Crosswind's copy of the application and may be"
+                    " your own database; use the address of a Compose service,"
+                    f" or allow the call with --may-reach={address.rpartition(':')[0]}"
                 )
         elif _OF_A_STORE.search(address):
             raise PlanError(
-                f"{node} calls {address}, which is no role and may be your own database; give it the address of"
-                f' a role, as in env = {{ DATABASE_URL = "$DB_URL" }}. {LOAD_A_DUMP}'
+                f"{node} calls {address}, which is not a role and may be your own database;"
+                f' give {node} the address of a role, as in env = {{ DATABASE_URL = "$DB_URL" }}. {LOAD_A_DUMP}'
             )
 
 

@@ -112,8 +112,9 @@ class _Service(Program):
         hosts = {it.local[0] for it in listeners if it.inode in own}
         if hosts and hosts.isdisjoint(bypasses.WILDCARDS):
             raise ClusterError(
-                f"roles.{node.role}.run: it listens only on {min(hosts)}, where no proxy can stand in front of it;"
-                " make it listen on $HOST:$PORT, as with --host $HOST --port $PORT"
+                f"roles.{node.role}.run: the service listens only on {min(hosts)},"
+                " where Crosswind cannot put a proxy in front of it; make it listen on $HOST:$PORT,"
+                " as with --host $HOST --port $PORT"
             )
         return bool(hosts)
 
@@ -123,11 +124,13 @@ def _expect_free(key: str, port: int) -> None:
     try:
         socket.create_server(("127.77.0.254", port)).close()
     except PermissionError:
-        raise PlanError(f"{key}: only root may listen on port {port}; choose one from 1024") from None
+        raise PlanError(
+            f"{key}: only root may listen on port {port}; choose a port of 1024 or higher"
+        ) from None
     except OSError:
         raise PlanError(
-            f"{key}: another program has port {port}. Crosswind starts a copy of its own; stop that program,"
-            " or choose another port"
+            f"{key}: another program has port {port}, which Crosswind needs for its own copy of the service;"
+            " stop that program, or choose another port"
         ) from None
 
 

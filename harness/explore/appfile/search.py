@@ -70,7 +70,8 @@ def explore_file(
 def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:
     if file.compose and file.path.suffix != ".toml":
         raise PlanError(
-            f"{file.path}: say what to explore: `-- COMMAND` records a test or a script, --record your clicks"
+            f"{file.path}: say what to explore: use `-- COMMAND` to record a test or a script,"
+            " or --record to record your clicks"
         )
     if not file.commands:
         raise PlanError(
@@ -84,7 +85,7 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
         if name.count("+") > 1 or not {*name.split("+")} <= actions.keys():
             raise PlanError(
                 f"{name}: expected a command of {file.path}, or two with + between them; there are:"
-                f" {', '.join(actions)}. A command that is to be recorded follows `--`"
+                f" {', '.join(actions)}. To record a command, put it after `--`"
             )
     return [Case(tuple(actions[it] for it in name.split("+"))) for name in names] + pairs
 
@@ -93,15 +94,15 @@ def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str
     """Yield the recorder's socket for each role. The roles get its address, so it listens before they start."""
     if not file.entries:
         raise PlanError(
-            f"{file.path}: roles: no service has a port, so there is nothing to record; give it one"
+            f"{file.path}: roles: no service has a port, so there is nothing to record; add `port` to a service"
         )
     for role, port in file.entries.items():
         try:
             yield role, stack.enter_context(socket.create_server(("127.0.0.1", port)))
         except OSError:
             raise PlanError(
-                f"{file.path}: front: the recorder cannot have port {port}; stop the program that has it, or choose"
-                " another"
+                f"{file.path}: front: the recorder cannot listen on port {port}; stop the program that uses it,"
+                " or choose another port"
             ) from None
 
 
@@ -208,6 +209,7 @@ class _Session:
         print(f"Open {self.url} and use the application. Press Enter here when you are done.", flush=True)
         if not sys.stdin or not sys.stdin.readline():
             raise PlanError(
-                "--record needs a terminal, in which Enter ends it; record a command with `-- COMMAND`"
+                "--record needs a terminal, because you end the recording with Enter; without a terminal,"
+                " record a command with `-- COMMAND`"
             )
         return 0

@@ -120,7 +120,8 @@ class Shell:
                 check_calls(self._file, app)
                 if code in (126, 127):
                     raise PlanError(
-                        f"{self._file.path}: commands.{name}: {_last(errors)}; install it, or mend its path"
+                        f"{self._file.path}: commands.{name}: {_last(errors)}; install the program,"
+                        " or correct its path"
                     )
                 if code:
                     print(f"{name} exits with {code}: {_last(errors) or 'it printed no error'}", flush=True)

@@ -50,7 +50,7 @@ class Launcher:
             poll.register(self._codes, select.POLLIN)
             if poll.poll(timeout_s * 1000):
                 if not (said := self._codes.read(16)):
-                    raise ClusterError("the process that starts the program has ended")
+                    raise ClusterError("the launcher process, which starts the program, ended unexpectedly")
                 self._code = int(said)
         return self._code
 
@@ -59,7 +59,9 @@ class Launcher:
         if self._code is None:
             self._send(parent.KILL)
         if (code := self.wait(_ENDS_WITHIN_S)) is None:
-            raise ClusterError("a process of the program has survived SIGKILL; run it as this user")
+            raise ClusterError(
+                "a process of the program has survived SIGKILL; run the program as the same user as Crosswind"
+            )
         return code
 
     def close(self) -> None:

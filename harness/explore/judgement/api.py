@@ -154,12 +154,14 @@ def _check(rules: Rules, described: object, budget_s: float | None, depth: int, 
     lists = {"ignore": rules.ignore, "cache": rules.cache, "restart": rules.restart, "known": rules.known}
     for name, texts in lists.items():
         if not isinstance(texts, (list, tuple)) or not all(isinstance(it, str) for it in texts):
-            raise PlanError(f"{name}={texts!r}: expected a list of texts")
+            raise PlanError(f"{name}={texts!r}: expected a list of strings")
     for pattern in (*rules.ignore, *rules.cache):
         try:
             re.compile(pattern)
         except re.error as error:
-            raise PlanError(f"{pattern!r} in `ignore` or `cache` is no regular expression: {error}") from None
+            raise PlanError(
+                f"{pattern!r} in `ignore` or `cache` is not a valid regular expression: {error}"
+            ) from None
     roles = Description.of(described).parts
     for name in (it for it in rules.restart if roles and it not in roles):
         raise PlanError(f"restart: there is no role {name!r}; there are: {', '.join(roles)}")

@@ -167,9 +167,12 @@ class Expected:
         )
         causes = [f"a role keeps state in its memory (set restart = [{roles}])"] if roles else []
         if self._bench.is_late or self._bench.rules.restart:
-            causes = [*causes[: not self._bench.rules.restart], "work goes on later (raise quiet_s)"]
-        causes += ["a timer or chance changes that table (name it in `ignore`)"] if found else []
-        likely = f". Likely, {'; or '.join(causes)}" if causes else ""
+            causes = [
+                *causes[: not self._bench.rules.restart],
+                "work continues after the reply (raise quiet_s)",
+            ]
+        causes += ["a timer or randomness changes that table (name it in `ignore`)"] if found else []
+        likely = f". Likely cause: {'; or '.join(causes)}" if causes else ""
         raise NotJudged(f"runs without faults differ: {[*said, *found][0]}{likely}")
 
 

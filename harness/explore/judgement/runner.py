@@ -64,7 +64,9 @@ class CaseRunner(Runner):
         if self._running:
             return
         if self.keeps_cluster:
-            raise NotJudged("the application is gone, and the recording fits no other cluster")
+            raise NotJudged(
+                "the application has stopped, and the recording cannot be replayed on a new cluster"
+            )
         self._app = self._stack.enter_context(self._new_app())
         self._running, self._hide = True, self._secrets().hide
         self._traffic = Traffic(self._app, self._hide, self._labels)

@@ -25,7 +25,8 @@ def cases_of(scenario: Function | Sequence[Function], faults: str | Sequence[str
     if isinstance(scenario, Sequence):
         if len(scenario) != 2 or faults not in (None, RACE):
             raise PlanError(
-                f'a tuple of scenarios is one race: expected two functions, and no fault but "{RACE}"'
+                "a tuple of scenarios is one race: expected exactly two functions,"
+                f' with `faults` left out or set to "{RACE}"'
             )
         first, second = map(_action, scenario)
         if scenario[0] is scenario[1]:

@@ -15,7 +15,9 @@ class Calls:
 
     def __init__(self, store: Store) -> None:
         if store.file is None:
-            raise StoreError(f"{store.name}: a stub needs the file in which it notes its calls")
+            raise StoreError(
+                f"{store.name}: this stub has no file that records its calls, so they cannot be judged"
+            )
         self._table, self._file = f"{store.name}:calls", store.file
         self.restore({})
 
@@ -56,7 +58,10 @@ class Folder:
         ):
             # A command may have put a link in the file's place, and that leads to a file of the user's.
             if any(it.is_symlink() for it in Path(name).parents if self._path in it.parents):
-                raise StoreError(f"a command has replaced the folder of {name} by a link; let it make a copy")
+                raise StoreError(
+                    f"cannot reset {name}: a command has replaced its folder by a symbolic link;"
+                    " make the command copy the folder instead"
+                )
             Path(name).unlink(missing_ok=True)
             if count > 0:
                 Path(name).parent.mkdir(parents=True, exist_ok=True)

@@ -314,7 +314,9 @@ class Server:
             self._patiently(write)
             if not (left := minus(wanted, self.delta())):
                 return
-        raise StoreError(f"`{self._tables[min(name for name, _ in left)].label}` does not take its rows back")
+        raise StoreError(
+            f"the reset could not restore the rows of `{self._tables[min(name for name, _ in left)].label}`"
+        )
 
     def _write(self, name: str, needed: dict[_Row, int]) -> None:
         table, places = self._tables[name], [*{self._tables[name].place(row) for row in needed}]

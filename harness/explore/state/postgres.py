@@ -176,7 +176,8 @@ class Database:
             self._sql(self._statements(name, rows))
         if needed and (left := minus(wanted, self._read())):
             raise StoreError(
-                f"`{self._label(min(left)[0])}` does not take its rows back; has it an ALWAYS trigger?"
+                f"the reset could not restore the rows of `{self._label(min(left)[0])}`;"
+                " check whether the table has an ALWAYS trigger"
             )
         logged = self._sql(f"select name, spelled, sum(copies) from {_LOG} group by 1, 2")
         self._sql(f"truncate {_LOG}; commit" if logged else "commit")

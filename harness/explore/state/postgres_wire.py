@@ -54,7 +54,10 @@ class Connection:
             if answer := postgres_answer(body, user.encode(), password, nonce):
                 self._send(b"p", answer)
             elif int.from_bytes(body[:4]) != _SASL_FINAL:
-                raise StoreError("it asks for a kind of login other than a password; allow scram-sha-256")
+                raise StoreError(
+                    "the server asks for a login method other than a password;"
+                    " configure it to allow scram-sha-256"
+                )
         self._rows()
 
     def _rows(self) -> list[list[Any]]:

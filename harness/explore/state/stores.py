@@ -49,8 +49,9 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     for name, role in _roles(app, skip):
         if isinstance(role, External):
             raise StoreError(
-                f"{name} runs already, and a reset would delete its data; let Crosswind start a"
-                ' "postgres", "mysql" or "redis" in its place, and load a dump into that'
+                f"{name} is an external server, and a reset would delete its data;"
+                ' let Crosswind start a "postgres", "mysql" or "redis" role instead,'
+                " and load a dump into that role"
             )
         if isinstance(role, Stub):
             stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))

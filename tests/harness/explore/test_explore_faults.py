@@ -129,12 +129,15 @@ def test_a_restarted_server_has_forgotten_the_script():
 def test_stays_outlasts_a_restart_and_then_checks_again():
     with crosswind.start(db=crosswind.Redis("--appendonly", "no")) as app, connect(app, direct=True) as db:
         db.set("kept", 1)
-        with pytest.raises(AssertionError, match="not true"), app.fault("restart", "client", "db") as fault:
+        with (
+            pytest.raises(AssertionError, match="not stay true"),
+            app.fault("restart", "client", "db") as fault,
+        ):
             with pytest.raises(redis.ConnectionError):
                 connect(app).get("kept")
             app.stays(lambda: db.get("kept"), for_s=1)
         assert fault.hit == "GET -> ok"
-        with pytest.raises(PlanError, match="before=True is for"):
+        with pytest.raises(PlanError, match="does not support before=True"):
             app.fault("hang", "client", "db", before=True)
 
 

@@ -462,7 +462,7 @@ def test_outside_an_order_the_functions_simply_run_at_once(servers):
             app.together(lambda: 1 / 0, lambda: int("x"))
         with pytest.raises(PlanError, match="functions without arguments"):
             app.together(1)
-        with pytest.raises(PlanError, match="is no order"):
+        with pytest.raises(PlanError, match="is not a valid order"):
             app.in_order("A2")
         with pytest.raises(crosswind.NoEffect, match="C took no step"), app.in_order("A:1 C:1"):
             two_reads(app, "key")

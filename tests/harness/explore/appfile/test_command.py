@@ -142,7 +142,7 @@ def test_a_service_that_calls_another_database_is_refused(example):
         database.bind(str(path))
         database.listen()
         code, said = run("crosswind explore app.toml", example)
-    assert code == 64 and f"api calls {path}, which is no role" in said and "load a dump" in said, said
+    assert code == 64 and f"api calls {path}, which is not a role" in said and "load a dump" in said, said
 
 
 @pytest.mark.systems

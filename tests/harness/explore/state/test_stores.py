@@ -410,6 +410,6 @@ def test_calls_to_a_stub_are_rows_and_a_folder_is_reset(app, tmp_path):
 
 def test_a_store_that_ran_already_is_refused(app):
     with crosswind.start(db=crosswind.External(app.address("pg", direct=True))) as other:
-        with pytest.raises(StoreError, match=r"db runs already.*load a dump"):
+        with pytest.raises(StoreError, match=r"db is an external server.*load a dump"):
             stores_of(other)
         assert stores_of(other, skip=["db"]) == []
