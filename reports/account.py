@@ -52,7 +52,10 @@ class Entry:
 
     def __post_init__(self) -> None:
         if not 0 <= self.tried <= self.size or not self.size:
-            raise ValueError(f"{self.case}: {self.tried} of {self.size} {self.unit} cannot have been tried")
+            raise ValueError(
+                f"{self.case}: {self.tried} of {self.size} {self.unit} cannot have been tried;"
+                " expected a size above 0, and `tried` from 0 to that size"
+            )
         if self.tried < self.size and not self.reason:
             raise ValueError(f"{self.case}: {self.unit} that were not tried need a reason")
 

@@ -133,4 +133,7 @@ if __name__ == "__main__":
     try:
         _follow(Path(sys.argv[1]), fail_fast="fail-fast" in sys.argv[2:])
     except (RecordError, HistoryError) as error:
-        sys.exit(f"crosswind: the run will be judged when it has ended: {error}")
+        sys.exit(
+            "crosswind: cannot judge the run while it is in progress, so it will be judged when it has ended:"
+            f" {error}"
+        )

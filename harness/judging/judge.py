@@ -177,7 +177,9 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     """Return the verdict of the workload's model, if it has one. Takes and raises the same as `judge`."""
     if not (model := model_of(run)):
         if options:
-            raise RecordError(f"{run.path}: its workload takes no {', '.join(options)}")
+            raise RecordError(
+                f"{run.path}: this run's workload takes no {', '.join(options)}; omit the options"
+            )
         return []
     checker = partial(judge_as, model=model, **_model_options(run, model, options))
     try:

@@ -59,7 +59,7 @@ def checked_again(run: Run) -> Run:
     except LoadError as error:
         raise RecordError(f"{run.path}: {error}") from None
     if not checks:
-        raise RecordError(f"{run.path}: it names no check of your own; omit --run-checks")
+        raise RecordError(f"{run.path}: this run has no user-defined check; omit --run-checks")
     return with_own_verdicts(run, checks)
 
 
@@ -67,6 +67,6 @@ def expect_loadable(run: Run) -> None:
     """Raise RecordError if a run can be repeated only by the test that started it."""
     if not run.meta.get("loadable", True):
         raise RecordError(
-            f"{run.path}: its test passed objects that no command can make again; repeat the test, with"
-            " crosswind.run(…, shrink=True) to shrink it"
+            f"{run.path}: the test passed Python objects to this run, and a command cannot recreate them;"
+            " repeat the test instead, or use crosswind.run(…, shrink=True) to shrink the run"
         )

@@ -106,5 +106,5 @@ def on_dask(address: str, per_thread: int = 4) -> Iterator[tuple[Executor, int]]
             yield client.get_executor(pure=False), per_thread * cores
         except distributed.KilledWorker:
             raise ExecutorError(
-                f"--dask={address}: several workers died of one task; see their logs"
+                f"--dask={address}: several workers died while running the same task; see their logs"
             ) from None

@@ -84,8 +84,9 @@ def _checked(said: Mapping[str, Any], where: str, *, simulated: bool = True) -> 
     if full_name(str(plan.get("cluster"))) != SIMULATOR:
         if simulated:
             raise RecordError(
-                f"{where}: a run of cluster {plan.get('cluster')!r}; only the simulator repeats a run step by"
-                f" step; `pytest --schedule={Path(where).parent}` repeats its faults"
+                f"{where}: this run used cluster {plan.get('cluster')!r},"
+                " but only the simulator repeats a run step by step; to repeat its faults,"
+                f" run `pytest --schedule={Path(where).parent}`"
             )
         said = {**said, "tuning": {}, "trace_hash": ""}
     elif plan.get("system", ORCHESTRATOR) != ORCHESTRATOR:

@@ -99,7 +99,9 @@ class _Shrinking:
         self._was = was
         first = self._probe(was, None)
         if not first.kinds:
-            raise CannotShrinkError("this run, repeated, shows no violation; there is nothing to shrink")
+            raise CannotShrinkError(
+                "the run shows no violation when it is repeated; there is nothing to shrink"
+            )
         # Later violations may be consequences of the first.
         self._kind = first.kinds[0]
         self._best = replace(was, kinds=(self._kind,))

@@ -325,7 +325,8 @@ def _expect_length(path: Path, length: int) -> None:
     promised = _read_object(columns).get("count") if columns.exists() else None
     if promised is not None and promised != length:
         raise RecordError(
-            f"{path / HISTORY}: {length} operations; expected {promised} as in columns/: was it cut short?"
+            f"{path / HISTORY}: {length} operations; expected {promised}, the count in columns/;"
+            " the file may have been cut short"
         )
 
 
@@ -369,7 +370,9 @@ def _read_results(path: Path) -> tuple[Verdict, ...] | None:
     try:
         return tuple(_verdict(said) for said in results["verdicts"])
     except (KeyError, TypeError, ValueError) as error:
-        raise RecordError(f"{path}: not verdicts as this version writes them ({error!r})") from None
+        raise RecordError(
+            f"{path}: the verdicts are not in the format that this version writes ({error!r})"
+        ) from None
 
 
 def _verdict(said: dict[str, Any]) -> Verdict:

@@ -188,7 +188,7 @@ def run(clean: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_shrinking_a_run_without_a_violation_fails(run: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["shrink", str(run)]) == 1
     assert capsys.readouterr().err == (
-        "crosswind: this run, repeated, shows no violation; there is nothing to shrink\n"
+        "crosswind: the run shows no violation when it is repeated; there is nothing to shrink\n"
     )
     assert not Path("reports").exists()
 
@@ -260,7 +260,7 @@ def test_a_run_on_real_processes_has_no_trace_to_compare(run: Path) -> None:
     meta = json.loads((run / "run.json").read_text())
     meta["plan"]["cluster"] = "local"
     (run / "run.json").write_text(json.dumps(meta))
-    with pytest.raises(RecordError, match="repeats its faults"):
+    with pytest.raises(RecordError, match="to repeat its faults"):
         replay(run)
 
 

@@ -73,7 +73,11 @@ def test_a_digest_does_not_outlive_its_history(tmp_path, all_long):
     file.write_text("".join(reversed(lines)))
     os.utime(file, ns=(0, 0))
     assert skim(tmp_path).history.ops == load(tmp_path).history.ops
-    for rest, error in (("", "was it cut short"), ("{\n", ":10: not a line"), ('{"in', ":10: not a line")):
+    for rest, error in (
+        ("", "may have been cut short"),
+        ("{\n", ":10: not a line"),
+        ('{"in', ":10: not a line"),
+    ):
         file.write_text("".join(lines[:9]) + rest)
         with pytest.raises(RecordError, match=error):
             skim(tmp_path)

@@ -139,9 +139,12 @@ def _replace(name: str, make: Callable[[Path], None]) -> Callable[[Path], None]:
         (_write("run.json", "[]"), "run.json: written with schema None"),
         (_cut("run.json", 0.5), "run.json: not JSON, or cut short"),
         (_cut("history.jsonl", 0.5), "history.jsonl:"),
-        (_cut_a_line, "history.jsonl: 167 operations; expected 168 as in columns/"),
+        (_cut_a_line, "history.jsonl: 167 operations; expected 168, the count in columns/"),
         (_cut("results.json", 0.5), "results.json: not JSON, or cut short"),
-        (_write("results.json", '{"schema": 1, "verdicts": [{}]}'), "results.json: not verdicts"),
+        (
+            _write("results.json", '{"schema": 1, "verdicts": [{}]}'),
+            "results.json: the verdicts are not in the format",
+        ),
         (
             _write("observations.jsonl", "[1]\n"),
             "observations.jsonl:1: expected a JSON object with a time_ns",
