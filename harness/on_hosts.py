@@ -40,7 +40,7 @@ def call(function: Callable[[], T]) -> T:
         code = execute(program, os.environ, pass_fds=[*passed, report.fileno()])
         raise_reported(report.fileno())
         if code != 0:
-            raise ClusterError(f"the process among the hosts ended with code {code}")
+            raise ClusterError(f"the process that ran in the `hosts` network ended with code {code}")
         answer.seek(0)
         result, error = pickle.load(answer)
     if error is not None:

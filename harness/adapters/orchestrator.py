@@ -85,8 +85,8 @@ class Orchestrator(System[Clouds]):
         counts = CLUSTERS[plan.cluster].node_counts
         if plan.nodes not in counts:
             raise PlanError(
-                f"--nodes={plan.nodes} --cluster={plan.cluster}: its control plane has "
-                f"{' or '.join(map(str, counts))} nodes"
+                f"--nodes={plan.nodes} --cluster={plan.cluster}: the control plane of this cluster has"
+                f" {' or '.join(map(str, counts))} nodes; change --nodes"
             )
         return {node: sites.ROLES[node] for node in sites.control_plane(plan.nodes)}
 
@@ -244,10 +244,14 @@ def _check_attach(plan: Plan) -> None:
     if plan.cluster != "docker":
         raise PlanError(f"--attach --cluster={plan.cluster}: only the docker cluster can be attached to")
     if plan.mutant is not None:
-        raise PlanError(f"--attach --mutant={plan.mutant}: a cluster that is up has no bug planted")
+        raise PlanError(
+            f"--attach --mutant={plan.mutant}: a bug cannot be planted in a cluster that is already running;"
+            " leave out one of the two flags"
+        )
     if plan.needs_disks:
         raise PlanError(
-            f"--attach --nemesis={','.join(plan.nemeses)}: a cluster that is up has ordinary disks"
+            f"--attach --nemesis={','.join(plan.nemeses)}: a running cluster has ordinary disks,"
+            " which cannot be made to fail; leave out --attach or the disk faults"
         )
 
 

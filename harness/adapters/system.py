@@ -166,7 +166,8 @@ class Subject(System[Described]):
         )
         if not workloads:
             raise PlanError(
-                f"--system={self.word}: Client has the methods of none of our workloads; name your own with"
+                f"--system={self.word}: Client lacks the methods that the built-in workloads need; add them,"
+                " or name your own workload with"
                 f" --workload=FILE.py:Name{self.description.hint(CLIENT_METHODS)}"
             )
         return list(itertools.product(workloads, nemeses or usual or [DEFAULT_NEMESES[:1]]))
@@ -177,9 +178,9 @@ class Subject(System[Described]):
         roles = self.layout(plan.nodes).roles
         least = max(nemesis.min_nodes for nemesis in plan.faults().values())
         if self.description.nodes is not None or self.description.parts:
-            has = f"it has {len(roles)} node{'s' * (len(roles) > 1)}: {', '.join(roles)}"
+            has = f"the system has {len(roles)} node{'s' * (len(roles) > 1)}: {', '.join(roles)}"
             if "nodes" not in plan.not_given and plan.nodes != len(roles):
-                raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}")
+                raise PlanError(f"--nodes={plan.nodes} --system={self.word}: {has}; leave out --nodes")
             if len(roles) < least:
                 raise PlanError(f"--nemesis={','.join(plan.nemeses)} needs {least} nodes or more, but {has}")
         elif not least <= plan.nodes <= MOST_OF_A_ROLE:
@@ -193,7 +194,8 @@ class Subject(System[Described]):
         if plan.ssh is not None:
             if plan.network not in (None, AUTO, SSH):
                 raise PlanError(
-                    f"--network={plan.network} --ssh={plan.ssh}: machines have their own network; give one of them"
+                    f"--network={plan.network} --ssh={plan.ssh}: SSH machines have their own network;"
+                    " give only one of the two flags"
                 )
             machines.check_plan(plan.ssh, self.description, plan.nodes)
             return SSH
@@ -217,8 +219,9 @@ class Subject(System[Described]):
                 self._check_workload(word, plan)
         if plan.value_bytes > self.max_value_bytes:
             raise PlanError(
-                f"--value-bytes={plan.value_bytes} --system={self.word}: Client.max_value_bytes is"
-                f" {self.max_value_bytes}; if its read, write and cas take texts of this size, set that attribute"
+                f"--value-bytes={plan.value_bytes} --system={self.word}:"
+                f" Client.max_value_bytes is {self.max_value_bytes}; raise it if the client's read,"
+                " write and cas accept strings of this size"
             )
         able = self._nemeses_on(plan.network)
         for name in plan.faults():
@@ -258,7 +261,8 @@ class Subject(System[Described]):
             aims = (role,) if name == Upgrade.name else ("", role)  # it moves only nodes that have versions
             if name in NEMESES and NEMESES[name].needs & OF_PROCESSES and aim in aims:
                 raise PlanError(
-                    f"--nemesis={word}: role {role} is External; aim at another, as in {name}:ROLE"
+                    f"--nemesis={word}: role {role} is External, so this fault cannot hit it;"
+                    f" aim at another role, as in {name}:ROLE"
                 )
 
     def _check_workload(self, word: str, plan: Plan) -> None:
@@ -269,7 +273,8 @@ class Subject(System[Described]):
             own = load(word, WORKLOAD)
             if not (hasattr(own, "check") or hasattr(own, "model") or plan.checks):
                 raise PlanError(
-                    f"--workload={word}: nothing would judge it; give it a method `check`, or a `model`"
+                    f"--workload={word}: nothing would judge this workload; give it a method `check`,"
+                    " or a `model`"
                 )
         elif word not in self.workloads:
             missing = " and no method ".join(sorted(WORKLOADS[word].methods - self.methods))

@@ -38,7 +38,9 @@ def _docker() -> None:
         Engine().close()
     except ClusterError as error:
         if any(Path(mark).exists() for mark in ("/.dockerenv", "/run/.containerenv")):
-            raise ClusterError(f"{error}; this is a container, so run them on its host") from None
+            raise ClusterError(
+                f"{error}; this is a container, so run the tests that need Docker on its host"
+            ) from None
         raise ClusterError(f"{error}; install and start Docker, and join the group `docker`") from None
     compose = ["docker", "compose", "version"]
     if not shutil.which("docker") or subprocess.run(compose, capture_output=True, check=False).returncode:

@@ -100,7 +100,7 @@ def run(flags: argparse.Namespace) -> int:
     command: list[str] | None = flags.after_dashes
     if command is not None and (flags.record or not command):
         raise OptionError(
-            "give either --record, or after `--` the command to record, such as: -- npm run e2e"
+            "give either --record or `-- COMMAND` with the command to record, such as: -- npm run e2e"
         )
     file = read(flags.file)
     file = replace(file, rules=replace(file.rules, known=[*file.rules.known, *flags.known]))

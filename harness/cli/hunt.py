@@ -129,7 +129,10 @@ def _hunt(flags: argparse.Namespace) -> int:
         raise OptionError(f"--jobs={flags.jobs}: expected a whole number from 1 to {MOST_JOBS}")
     options, earlier = _options(flags)
     if options.ssh and flags.dask:
-        raise OptionError("--ssh --dask: give one of them; with more machines, --ssh runs several clusters")
+        raise OptionError(
+            "--ssh --dask: give only one of the two flags; to run several clusters at once with --ssh,"
+            " name more machines"
+        )
     space = Space(options)
     if options.consistency and TRANSACTIONAL.isdisjoint(space.workloads):
         raise OptionError(
@@ -143,7 +146,8 @@ def _hunt(flags: argparse.Namespace) -> int:
         executor, at_a_time = stack.enter_context(on_dask(flags.dask, 1) if flags.dask else threads(jobs))
         if at_a_time > 1 and space.is_shared:
             raise OptionError(
-                f"--system={options.system}: all runs would share its running servers; use --jobs=1"
+                f"--system={options.system}: this system uses servers that are already running,"
+                " so parallel runs would share them; use --jobs=1"
             )
         directory = flags.resume or RunDirectory.create(HUNTS, f"{space.system.name}-s{options.seed}").path
         journal = stack.enter_context(contextlib.closing(Journal(directory.resolve())))

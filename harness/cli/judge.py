@@ -43,7 +43,9 @@ def run(options: argparse.Namespace) -> int:
     if options.html is not None and len(options.files) != 1:
         raise OptionError(f"--html: expected one file to judge, not {len(options.files)}")
     if options.model is not None and options.run_checks:
-        raise OptionError("--run-checks is for a run directory; omit it, or --model")
+        raise OptionError(
+            "--run-checks is for a run directory and cannot be combined with --model; omit one of the two flags"
+        )
     if options.model is not None:
         return files.run(options, lambda judged: _report_file(judged, options))
     files.prepare(options)

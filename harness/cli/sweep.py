@@ -329,8 +329,8 @@ def run_mutants(options: argparse.Namespace) -> int:
         return 0
     if min(options.campaigns, options.seeds, options.repeats, options.jobs) < 1 or options.client_repeats < 0:
         raise OptionError(
-            "--campaigns, --seeds, --repeats, --jobs: expected a whole number of at least 1;"
-            " --client-repeats: of at least 0"
+            "--campaigns, --seeds, --repeats, --jobs: expected a whole number of at least 1; --client-repeats:"
+            " expected at least 0"
         )
     if options.cluster == "local":
         return _on_real_processes(chosen, options)

@@ -125,8 +125,8 @@ class _StandIn:
             raise ClusterError(_ENDED) from None
         except Exception as problem:
             raise ClusterError(
-                f"Client.{method} takes or returns what cannot be pickled ({describe(problem)}); use plain values,"
-                " or run without --client-processes"
+                f"an argument or the result of Client.{method} cannot be pickled ({describe(problem)});"
+                " use plain values, or run without --client-processes"
             ) from None
         self.node = self._nodes.get(node)
         self._routes.merge(seen)

@@ -169,7 +169,7 @@ class Load:
                 last = self._insisted
                 raise RehearsalError(
                     f"before any fault, no {f or 'operation'} succeeded within {deadline_s:g} s;"
-                    f" the last one: {last.type}, {last.error}"
+                    f" the last attempt: {last.type}, {last.error}"
                     + f"; {CONNECT_FASTER}"
                     * bool(self.slow_connects)
                 )

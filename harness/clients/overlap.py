@@ -90,7 +90,7 @@ def _refusal(writers: Sequence[Load], reader: Load, why: str) -> SharedDataError
     why = why.format(writer=names[0], reader=names[-1])
     reader.facts["shared_data"] = list(names)
     return SharedDataError(
-        f"{listed(names)} cannot share a run: {why}. Let the Client keep their data apart, or give each a run with"
-        f" --workload={','.join(names)}",
+        f"{listed(names)} cannot share a run: {why}. Make the Client keep their data apart,"
+        f" or run each workload separately with --workload={','.join(names)}",
         names,
     )

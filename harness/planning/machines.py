@@ -42,10 +42,13 @@ def named(ssh: str) -> list[Machine]:
 def check_plan(ssh: str, system: Description, nodes: int) -> None:
     """Raise PlanError if the system cannot run on the machines that `ssh` lists."""
     if not system.is_local:
-        raise PlanError(f"--ssh={ssh}: only a system with `start` or `roles` can run on machines")
+        raise PlanError(
+            f"--ssh={ssh}: only a system with `start` or `roles` can run on machines; leave out --ssh"
+        )
     for role in system.external:
         raise PlanError(
-            f"--ssh={ssh}: role {role} is External, and faults would not reach it; start it as a role"
+            f"--ssh={ssh}: role {role} is External, and faults would not reach it;"
+            " make it a role that Crosswind starts"
         )
     if (count := len(named(ssh))) < nodes:
         fewer = f", or give --nodes={count}" * (not system.parts and system.nodes is None)

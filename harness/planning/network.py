@@ -34,7 +34,9 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
     system = Description.of(system)
     if not system.is_local:
         if HOSTS in (given, system.network):
-            raise PlanError("--network=hosts: only a system with `start` or `roles` can run on hosts")
+            raise PlanError(
+                "--network=hosts: only a system with `start` or `roles` can run on hosts; leave out this option"
+            )
         return None
     if given is not None:
         return given
@@ -95,7 +97,7 @@ def for_script(system: Any, given: str | None = None) -> str | None:
     __tracebackhide__ = True
     if given is None and Description.of(system).is_local and (ssh := machines_of_session()):
         raise PlanError(
-            f"--ssh={ssh}: only runs and hunts work on machines, not `start` or `explore`; leave it out"
+            f"--ssh={ssh}: only runs and hunts work on machines, not `start` or `explore`; leave out --ssh"
         )
     network = wanted(system, given or (of_session() if Description.of(system).is_local else None))
     if network != HOSTS:
@@ -104,5 +106,5 @@ def for_script(system: Any, given: str | None = None) -> str | None:
         raise PlanError(f"--network=hosts: {why}")
     move_test()
     if not has_own_host():
-        raise PlanError(f"--network=hosts: outside a test of pytest, {USE_SHELL}")
+        raise PlanError(f"--network=hosts: to use this network outside a pytest test, {USE_SHELL}")
     return HOSTS

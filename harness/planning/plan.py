@@ -180,15 +180,18 @@ class Plan:
                 known("nemesis", name, NEMESES)
                 if word != name and name not in AIMABLE:
                     raise PlanError(
-                        f"--nemesis={word}: {name} cannot be aimed; these can: {', '.join(AIMABLE)}"
+                        f"--nemesis={word}: {name} cannot be aimed at a role or node; these faults can:"
+                        f" {', '.join(AIMABLE)}"
                     )
         given = f"--nemesis={','.join(self.nemeses)}"
         if len(self._own_faults()) < sum(map(is_own, self.nemeses)):
-            raise PlanError(f"{given}: two faults have one name; give each an attribute `name`")
+            raise PlanError(f"{given}: two faults have the same name; give each a different attribute `name`")
         if not self.nemeses or len(self.nemeses) != len(set(self.fault_words)):
             raise PlanError(f"{given}: name one nemesis or several different ones")
         if "none" in self.nemeses and len(self.nemeses) > 1:
-            raise PlanError(f"{given}: 'none' goes with no other nemesis")
+            raise PlanError(
+                f"{given}: 'none' cannot be combined with another nemesis; remove 'none' or the others"
+            )
 
     def _follow(self, schedule: Path) -> None:
         """Take the nemeses from a schedule, and make the run long enough for it."""
@@ -241,12 +244,14 @@ class Plan:
                 raise PlanError(f"{given}: only a --system with a Client has this option")
             if not shapes.applies(name, self.workloads):
                 able = ", ".join(filter(lambda it: shapes.applies(name, [it]), WORKLOADS))
-                raise PlanError(f"{given} --workload={self.workload}: only these have this option: {able}")
+                raise PlanError(
+                    f"{given} --workload={self.workload}: only these workloads have this option: {able}"
+                )
         if (count := len(self.workloads)) > 1:
             if self.system == ORCHESTRATOR:
                 raise PlanError(
-                    f"--workload={self.workload}: the orchestrator takes one workload a run;"
-                    f" use --workload={','.join(self.workloads)}"
+                    f"--workload={self.workload}: the orchestrator takes only one workload per run;"
+                    f" for separate runs, use --workload={','.join(self.workloads)}"
                 )
             object.__setattr__(self, "concurrency", max(self.concurrency, count * shapes.CLIENTS_A_WORKLOAD))
 
@@ -477,7 +482,9 @@ class Planner(Protocol):
     def network(self, plan: Plan) -> str | None:
         """Return "hosts", "proxies" or "ssh"; None if the plan's cluster leaves no choice. Raises PlanError."""
         if plan.ssh is not None:
-            raise PlanError(f"--ssh={plan.ssh}: the orchestrator runs only here; name a system with --system")
+            raise PlanError(
+                f"--ssh={plan.ssh}: the orchestrator runs only on this machine; name a system with --system"
+            )
         if plan.network not in (None, "auto", "proxies"):
             raise PlanError(
                 f"--network={plan.network}: only a system with `start` or `roles` has this option"
@@ -516,7 +523,8 @@ def _own_fault(word: str) -> tuple[OwnFault, str]:
         raise PlanError(str(error)) from None
     if fault.name in NEMESES or not re.fullmatch(r"[\w -]+", fault.name):
         raise PlanError(
-            f"--nemesis={word}: its name {fault.name!r} is taken or not a word; give it another `name`"
+            f"--nemesis={word}: the name {fault.name!r} belongs to a built-in fault or is invalid;"
+            " give the fault another `name` of letters, digits, spaces, - and _"
         )
     return fault, ":".join(filter(None, (fault.name, getattr(own, "aim", ""))))
 

@@ -40,7 +40,7 @@ class Outside:
 
     def _move(self) -> NoReturn:
         self._asked = True
-        raise Moved("this test continues among the hosts")
+        raise Moved("this test continues in the `hosts` network")
 
     def _until_moved(self) -> Generator[None, None, None]:
         __tracebackhide__ = True
@@ -108,7 +108,9 @@ class Outside:
         ]
         if not reports or reports[-1].when != "teardown":
             pytest.fail(
-                f"the pytest among the hosts ended with code {code} before this test did\n{said}", False
+                f"the pytest process in the `hosts` network ended with code {code} before this test"
+                f" finished\n{said}",
+                False,
             )
         return max(reports, key=lambda report: (report.failed, report.skipped, report.when == "call"))
 

@@ -321,7 +321,7 @@ def test_a_cluster_has_workers_if_a_nemesis_strikes_them() -> None:
         (f"--mutant {__file__}:nope", "has no variable nope that holds a Mutant"),
         ("--nemesis nope", "--nemesis=nope: no such nemesis"),
         ("--nemesis partition,partition", "name one nemesis or several different ones"),
-        ("--nemesis swarm,none", "'none' goes with no other nemesis"),
+        ("--nemesis swarm,none", "'none' cannot be combined with another nemesis"),
         ("--nemesis minio", "minio needs a cluster that has minio"),
         ("--nodes 1", "swarm needs at least 3 nodes"),
         ("--nodes 4", "--nodes=4"),

@@ -80,7 +80,7 @@ def test_a_fault_without_effect_is_never_green(store: None, monkeypatch: pytest.
 def test_only_faults_with_commands_are_offered() -> None:
     for options, said in (
         ({"nemesis": "partition"}, "supported: none, pause, kill"),
-        ({"nemesis": "none", "nodes": 5}, "it has 3 nodes: a, b, c"),
+        ({"nemesis": "none", "nodes": 5}, "the system has 3 nodes: a, b, c"),
     ):
         with pytest.MonkeyPatch.context() as patch, pytest.raises(PlanError, match=said):
             patch.setattr(Store, "nodes", {name: {"store": "127.0.0.1:1"} for name in "abc"})

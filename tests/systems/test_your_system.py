@@ -88,7 +88,11 @@ def test_a_leader_that_was_hit_and_never_replaced_proves_nothing() -> None:
             ClusterError,
             r"ended with code 1 while starting.*\n  unknown option --lisen",
         ),
-        (ReadOnly, RehearsalError, r"no write succeeded .*; the last one: fail, this server is read-only"),
+        (
+            ReadOnly,
+            RehearsalError,
+            r"no write succeeded .*; the last attempt: fail, this server is read-only",
+        ),
     ],
 )
 @pytest.mark.slow

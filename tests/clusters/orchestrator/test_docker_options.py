@@ -21,15 +21,15 @@ ABSENT = "unix:///nonexistent/docker.sock"
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        ({"nodes": 5}, "--nodes=5 --cluster=docker: its control plane has 3 nodes"),
-        ({"nodes": 1}, "--nodes=1 --cluster=docker: its control plane has 3 nodes"),
+        ({"nodes": 5}, "--nodes=5 --cluster=docker: the control plane of this cluster has 3 nodes"),
+        ({"nodes": 1}, "--nodes=1 --cluster=docker: the control plane of this cluster has 3 nodes"),
         (
             {"cluster": "local", "attach": True},
             "--attach --cluster=local: only the docker cluster can be attached",
         ),
         (
             {"attach": True, "mutant": "ack-before-fsync"},
-            "--attach --mutant=ack-before-fsync: a cluster that is",
+            "--attach --mutant=ack-before-fsync: a bug cannot be planted in a cluster that is",
         ),
     ],
 )

@@ -19,7 +19,7 @@ STORE = f"{described.__file__}:Quorum"
         ({"ssh": "n1,,n2"}, "'' is no machine"),
         ({"ssh": "n1,n2,-oProxyCommand=x"}, "is no machine"),
         ({"ssh": "n1,n2,n3", "network": "hosts"}, "machines have their own network"),
-        ({"ssh": "n1,n2,n3", "system": "orchestrator"}, "the orchestrator runs only here"),
+        ({"ssh": "n1,n2,n3", "system": "orchestrator"}, "the orchestrator runs only on this machine"),
     ],
 )
 def test_a_plan_that_cannot_work_is_refused(options, said):

@@ -41,5 +41,5 @@ def test_in_a_plan_of_an_earlier_release_a_usual_value_was_not_given():
 
 def test_three_nodes_are_refused_if_the_system_has_two():
     assert replace(plan(Pair), seed=2).nodes == 2
-    with pytest.raises(PlanError, match="it has 2 nodes"):
+    with pytest.raises(PlanError, match="the system has 2 nodes"):
         plan(Pair, nodes=3)

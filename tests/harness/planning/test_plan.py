@@ -63,7 +63,7 @@ def test_which_clusters_can_is_said_from_the_registry(monkeypatch: pytest.Monkey
         ({"nemeses": ("partitoin",)}, "--nemesis=partitoin: no such nemesis; there are: none, partition"),
         ({"nemeses": ()}, "name one nemesis"),
         ({"nemeses": ("pause", "pause")}, "several different ones"),
-        ({"nemeses": ("none", "pause")}, "'none' goes with no other nemesis"),
+        ({"nemeses": ("none", "pause")}, "'none' cannot be combined with another nemesis"),
         ({"cluster": "dcoker"}, "no such cluster; there are: local"),
         ({"nodes": 4}, "1 or 3 or 5 nodes"),
         ({"seed": -1}, "--seed=-1: expected a number from 0"),

@@ -212,7 +212,7 @@ def test_xdist_s_workers_share_the_drawn_seed(
         (("--nemesis=kill", "--seed=x"), "ERROR: --seed=x: 'x': expected a whole number"),
         (
             ("--nemesis=kill", "--nodes=2"),
-            "ERROR: --nodes=2 --cluster=local: its control plane has 1 or 3 or 5",
+            "ERROR: --nodes=2 --cluster=local: the control plane of this cluster has 1 or 3 or 5",
         ),
         (("--nemesis=kill", "--time-limit=9d"), "ERROR: --time-limit=9d: '9d'; expected a time such as 30s"),
         (("--cluster=dcoker",), "ERROR: --cluster=dcoker: no such cluster; there are: local, docker"),
