@@ -251,7 +251,9 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
         raise OptionError(refusal)
     if asked["initial"] is _NULL:
         if not (model in _NULL_AT_FIRST if isinstance(model, str) else model.initial is None):
-            raise OptionError(f"--initial null: {judge_of(model).name} cannot begin as null; give a state")
+            raise OptionError(
+                f"--initial null: {judge_of(model).name} cannot have null as its initial state; give another value"
+            )
         del asked["initial"]
     asked |= {"budget_s": options.budget, "memory_bytes": options.memory}
     return {name: value for name, value in asked.items() if value is not None}
@@ -333,7 +335,9 @@ def _model(name: str | None) -> str | Model:
     from crosswind.checkers.judging import JUDGES
 
     if name is None:
-        raise OptionError(f"--model is missing: what is this a history of? One of {', '.join(JUDGES)}")
+        raise OptionError(
+            f"--model is missing: name the model that this history is checked against, one of {', '.join(JUDGES)}"
+        )
     if name in JUDGES:
         return name
     module, colon, attribute = name.partition(":")
@@ -349,7 +353,8 @@ def _model(name: str | None) -> str | Model:
         raise OptionError(f"--model {name}: {type(error).__name__}: {error}") from None
     if not isinstance(model, Model):
         raise OptionError(
-            f"--model {name}: {type(model).__name__}; expected a checkers.linear.operations.Model"
+            f"--model {name}: the object has the type {type(model).__name__};"
+            " expected a checkers.linear.operations.Model"
         )
     return model
 
@@ -438,13 +443,13 @@ def duration_s(text: str) -> float:
     with suppress(ValueError, KeyError):
         if 0 <= float(number) <= 1e9:
             return float(number) * _SECONDS[text.removeprefix(number)]
-    raise argparse.ArgumentTypeError(f"{text!r}; expected a time such as 30s, 500ms or 2m")
+    raise argparse.ArgumentTypeError(f"{text!r} is not valid; expected a time such as 30s, 500ms or 2m")
 
 
 def _size_bytes(text: str) -> int:
     found = re.fullmatch(r"(\d{1,15}(?:\.\d{1,9})?)\s*([KMG]I?B|B|)", text.upper())
     if found is None or float(found[1]) == 0:
-        raise argparse.ArgumentTypeError(f"{text!r}; expected a size such as 2GB or 512MB")
+        raise argparse.ArgumentTypeError(f"{text!r} is not valid; expected a size such as 2GB or 512MB")
     return int(float(found[1]) * _BYTES[found[2]])
 
 

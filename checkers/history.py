@@ -206,8 +206,9 @@ def _pair(ops: list[Op]) -> list[Call]:
                 )
             if op.process in retired:
                 raise HistoryError(
-                    f"op {op.index}: process {op.process} continued after the info of op"
-                    f" {retired[op.process].index}; after an info, a client needs a new process number"
+                    f"op {op.index}: process {op.process} continued after op {retired[op.process].index}"
+                    " ended with type info (outcome unknown); after an info,"
+                    " a client needs a new process number"
                 )
             pending[op.process] = op
             continue
@@ -241,7 +242,7 @@ def _windows(ops: list[Op]) -> list[FaultWindow]:
         value = op.value
         if not isinstance(value, dict) or not isinstance(value.get("step"), int):
             raise HistoryError(
-                f"op {op.index}: the value of a nemesis operation needs the number of its step"
+                f'op {op.index}: the value of a nemesis operation must be an object with a whole number in "step"'
             )
         action = value.get("action")
         if action not in ("inject", "heal"):
@@ -255,7 +256,7 @@ def _windows(ops: list[Op]) -> list[FaultWindow]:
             )
         if stage[1] and (action, False) not in seen:
             raise HistoryError(
-                f"op {op.index}: step {value['step']} completed a {action} that it did not start"
+                f"op {op.index}: step {value['step']} completed its {action} without having started it"
             )
         if action == "heal" and ("inject", False) not in seen:
             raise HistoryError(f"op {op.index}: step {value['step']} healed a fault that it did not inject")

@@ -170,7 +170,7 @@ def judge(
     elif delivery in ("at-most-once", "exactly-once") and judged.name == "log":
         history = replace(history, facts={**history.facts, "delivery": delivery})
     elif delivery is not None:
-        raise HistoryError(f'no delivery {delivery!r}; expected "at-least-once", or none')
+        raise HistoryError(f'delivery {delivery!r} is not supported here; expected "at-least-once", or none')
     if refusal := refused_options(judged, options):
         raise HistoryError(refusal)
     given = {name: value for name, value in options.items() if _is_given(name, value)}
@@ -184,7 +184,7 @@ def judge_of(model: str | Model) -> Judge:
     if isinstance(model, Model):
         return _of_objects(model)
     if model not in JUDGES:
-        raise HistoryError(f"no model {model!r}; expected one of {', '.join(JUDGES)}")
+        raise HistoryError(f"there is no model {model!r}; expected one of {', '.join(JUDGES)}")
     return JUDGES[model]
 
 
@@ -438,7 +438,9 @@ def _transactions(kind: Any, history: History, request: Request) -> Verdict:
     consistency = request.options.get("consistency", "strict-serializable")
     initial = request.options.get("initial")
     if initial is UNKNOWN:
-        raise HistoryError(f"{kind} cannot begin as unknown; expected what every register holds at first")
+        raise HistoryError(
+            f"{kind} cannot have an unknown initial state; give the initial value of the registers"
+        )
     return transactions(history, kind, consistency=consistency, limits=request.limits, initial=initial)
 
 

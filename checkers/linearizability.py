@@ -206,9 +206,13 @@ def starting_at(model: Model, initial: Any) -> Model:
             )
         return replace(model, initial=Unwritten(), step=register.step_from_unknown, algorithms=())
     if type(model.initial) is int and type(initial) is not int:
-        raise HistoryError(f"{model.name} cannot begin as {shown(initial)}; expected a whole number")
+        raise HistoryError(
+            f"{model.name} cannot have the initial state {shown(initial)}; expected a whole number"
+        )
     if model.name == "semaphore" and initial < 0:
-        raise HistoryError(f"semaphore cannot begin as {initial}; expected how many permits it has")
+        raise HistoryError(
+            f"semaphore cannot have the initial state {initial}; expected its number of permits (0 or more)"
+        )
     state = frozen(initial)
     if model.name == "set":
         state = frozenset(cast("tuple[Hashable, ...]", state))

@@ -103,7 +103,9 @@ class Verdict:
 
     def __post_init__(self) -> None:
         if (self.valid is Validity.NO) != bool(self.anomalies):
-            raise ValueError(f"{self.checker}: a verdict has anomalies exactly when it is 'no': {self!r}")
+            raise ValueError(
+                f"{self.checker}: a verdict must have anomalies if it is 'no', and none otherwise: {self!r}"
+            )
 
 
 def worst(verdicts: Iterable[Verdict]) -> Validity:

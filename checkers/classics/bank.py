@@ -43,7 +43,8 @@ def bank(
         balances = _balances(initial)
         if balances is None or not all(type(each) in (int, float) for each in balances.values()):
             raise HistoryError(
-                f"{NAME} cannot begin as {initial!r:.60}; expected an object from account to balance"
+                f"{NAME} cannot have the initial state {initial!r:.60};"
+                " expected an object that maps accounts to balances"
             )
         total, accounts = sum(map(_exact, balances.values())), balances
     calls = list(history.calls())
@@ -91,8 +92,8 @@ class _Read:
         balances = _balances(done.value)
         if balances is None:
             raise HistoryError(
-                f"op {done.index}: a read of the bank returned {done.value!r:.60}; expected an object from"
-                " account to balance"
+                f"op {done.index}: a read of the bank returned {done.value!r:.60};"
+                " expected an object that maps accounts to balances"
             )
         return cls(invoke, {str(name): _amount(done, balance) for name, balance in balances.items()})
 

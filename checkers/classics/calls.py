@@ -61,7 +61,9 @@ def identity(value: Any) -> Hashable:
     try:
         return "json", json.dumps(value, sort_keys=True, default=_members)
     except (TypeError, RecursionError):
-        raise HistoryError("a value that cannot be compared: nested too deeply, or no JSON value") from None
+        raise HistoryError(
+            "a value cannot be compared: it is nested too deeply, or is not a JSON value"
+        ) from None
 
 
 def _members(value: Any) -> Any:

@@ -450,7 +450,7 @@ def _read_sends(logs: dict[str, _Log], call: Call, seen: Collection[tuple[str, H
     if call.invoke.f not in _RECORDS:
         known = ", ".join((*_RECORDS, *_MOVES, *_IGNORED))
         raise HistoryError(
-            f"op {call.invoke.index}: {NAME} knows no operation {call.invoke.f}; it knows {known}"
+            f"op {call.invoke.index}: {NAME} has no operation {call.invoke.f}; it supports {known}"
         )
     sends = list(_acknowledged(call) if call.type == "ok" else _attempted(call))
     is_stored = call.type == "ok" or (
@@ -488,7 +488,8 @@ def _acknowledged(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
         offset, value = answer
         if asked is not None and [key, value] not in asked:
             raise HistoryError(
-                f"op {done.index}: a send of {value!r:.60}, which op {call.invoke.index} had not asked for"
+                f"op {done.index}: reports a send of {value!r:.60},"
+                f" which its invocation (op {call.invoke.index}) had not asked for"
             )
         yield key, value, offset
 

@@ -131,7 +131,9 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     """Return an operation's invocation and its completion. Raises ValueError."""
     began, ended = time_of(record.get("call")), time_of(record.get("return"))
     if began is None:
-        raise ValueError("no time of the call; expected a record with Input, Call, Output and Return")
+        raise ValueError(
+            "the record has no time of the call; expected a record with Input, Call, Output and Return"
+        )
     if plain(record.get("type")) in _STATUS:
         record["status"] = record.pop("type")
     asked = record | _nested(record, "input", _INPUT)
@@ -146,7 +148,9 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     if ended is None or ended >= LATEST or (ended in (0, -1) and ended < began):
         ended, outcome = began, {"type": "info"}
     elif ended < began:
-        raise ValueError(f"returns at {shown(record['return'])}, before its call at {shown(record['call'])}")
+        raise ValueError(
+            f"the operation returns at {shown(record['return'])}, before its call at {shown(record['call'])}"
+        )
     else:
         outcome = _outcome(f, argument, record | _nested(record, "output", _OUTPUT))
     return (
@@ -172,10 +176,11 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
         return {"type": "ok", "value": None}
     if refused:
         raise ValueError(
-            f"{f} with Ok false; say what that means with Found false, or Status fail or unknown"
+            f"{f} with Ok false is ambiguous; add Found false if the key was missing,"
+            " or set Status to fail or unknown"
         )
     if f in _QUERIES and not answer.keys() & {"value", "output"}:
-        raise ValueError(f"{f} without an Output; expected what it returned, or null if nothing was there")
+        raise ValueError(f"{f} has no Output; expected what it returned, or null if nothing was there")
     if f in ("fetch-add", "contains"):
         return {"type": "ok", "value": [argument, result]}
     return {"type": "ok", "value": argument if f in _COMMANDS or result is None else result}

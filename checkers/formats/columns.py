@@ -128,9 +128,7 @@ class Texts:
         size = _size(self.path)
         ends = self.offsets
         if ends[0] != 0 or ends[-1] != size or not bool(np.all(ends[1:] >= ends[:-1])):
-            raise HistoryError(
-                f"{self.path}: {size} bytes, which are not the texts that its offsets describe"
-            )
+            raise HistoryError(f"{self.path}: the file ({size} bytes) does not match its offsets")
         return _mapped(self.path, "|u1")
 
     def decoded(self) -> list[Any]:
@@ -142,7 +140,9 @@ class Texts:
         try:
             return parse_all(texts)
         except ValueError as error:
-            raise HistoryError(f"{self.path}: not the texts that its offsets describe ({error})") from None
+            raise HistoryError(
+                f"{self.path}: the file does not have valid JSON at its offsets ({error})"
+            ) from None
 
 
 @dataclass(frozen=True, eq=False)

@@ -55,7 +55,7 @@ _NAMED_CHARACTERS = {
     "backspace": "\b",
     "formfeed": "\f",
 }
-_STRAY = "expected nothing but maps here, one an operation"
+_STRAY = "expected nothing but maps here, one for each operation"
 _KEY_TYPES = frozenset({str, int})
 
 
@@ -145,7 +145,7 @@ class Edn:
         except ValueError as error:
             raise HistoryError(f"{self.place(number)}: {error}") from None
         if open_ones or items:
-            complaint = "this is never closed; was the file cut short?" if open_ones else _STRAY
+            complaint = "this bracket is never closed; was the file cut short?" if open_ones else _STRAY
             raise HistoryError(f"{self.place(began if open_ones else number)}: {complaint}")
 
 
@@ -157,7 +157,7 @@ def one_value(text: str) -> Any:
 
 def _expect_shallow(open_ones: Sized) -> None:
     if len(open_ones) > MAX_DEPTH:
-        raise ValueError(f"nested more than {MAX_DEPTH} deep")
+        raise ValueError(f"values are nested more than {MAX_DEPTH} deep")
 
 
 def place(path: Path | str, text: str, offset: int) -> str:
@@ -238,11 +238,11 @@ def _map(mark: _Mark, items: list[Any], plain_keys: set[tuple[Any, ...]]) -> dic
             if keys in plain_keys and len(items) % 2 == 0:
                 return dict(zip(keys, items[1::2], strict=True))
     if len(items) % 2:
-        raise ValueError("a map with a key that has no value")
+        raise ValueError("a map has a key that has no value")
     names = [_key(key, mark.namespace) for key in keys]
     built = dict(zip(names, items[1::2], strict=True))
     if len(built) != len(names):
-        raise ValueError("a map with the same key twice")
+        raise ValueError("a map has the same key twice")
     if not mark.namespace and {*map(type, keys)} == {str} and len(plain_keys) < _CACHED_TOKENS:
         plain_keys.add(keys)
     return built
@@ -283,13 +283,13 @@ def _value(token: str) -> Any:
     if first.isdigit() or (first in "+-" and token[1:2].isdigit()):
         return _number(token)
     if not _NAME.fullmatch(token) or token == ":":
-        raise ValueError(f"{clipped(token)} is no EDN")
+        raise ValueError(f"{clipped(token)} is not valid EDN")
     return token[1:] if first == ":" else token
 
 
 def _text(token: str) -> str:
     if not _CLOSED_TEXT.fullmatch(token):
-        raise ValueError("a text that is never closed; was the file cut short?")
+        raise ValueError("a string is never closed; was the file cut short?")
     if "\\" not in token:
         return token[1:-1]
     return _whole_characters(_ESCAPE.sub(_unescaped, token[1:-1]))
@@ -303,7 +303,7 @@ def _unescaped(found: re.Match[str]) -> str:
         return chr(int(escape[1:], 16))
     if escape.isdigit():
         return chr(int(escape, 8))
-    raise ValueError(f"a text with \\{clipped(escape)}, which is no escape of EDN")
+    raise ValueError(f"a string contains \\{clipped(escape)}, which is not a valid escape in EDN")
 
 
 def _whole_characters(text: str) -> str:
@@ -311,7 +311,7 @@ def _whole_characters(text: str) -> str:
     try:
         return text.encode("utf-16", "surrogatepass").decode("utf-16")
     except UnicodeDecodeError:
-        raise ValueError("a text with half a character (a lone surrogate)") from None
+        raise ValueError("a string contains half a character (a lone surrogate)") from None
 
 
 def _character(name: str) -> str:
@@ -321,7 +321,7 @@ def _character(name: str) -> str:
         return _NAMED_CHARACTERS[name]
     if len(name) == 5 and re.fullmatch("u[0-9a-fA-F]{4}", name):
         return _whole_characters(chr(int(name[1:], 16)))
-    raise ValueError(f"\\{clipped(name)} is no character of EDN")
+    raise ValueError(f"\\{clipped(name)} is not a valid character in EDN")
 
 
 def _tag(token: str) -> _Mark:
@@ -329,12 +329,12 @@ def _tag(token: str) -> _Mark:
         return _Mark("open", "}", token[2:-1].rstrip(" \t\r\n,"))
     if len(token) > 1 and token[1].isalpha() and _NAME.fullmatch(token, 1):
         return _NOTHING
-    raise ValueError(f"{clipped(token)} is no EDN")
+    raise ValueError(f"{clipped(token)} is not valid EDN")
 
 
 def _number(token: str) -> int | float | str:
     if len(token) > MAX_DIGITS:
-        raise ValueError(f"a number of {len(token)} characters; at most {MAX_DIGITS} are read")
+        raise ValueError(f"a number has {len(token)} characters; the limit is {MAX_DIGITS}")
     if whole := _WHOLE.fullmatch(token):
         return int(whole[1])
     if decimal := _DECIMAL.fullmatch(token):
@@ -344,4 +344,4 @@ def _number(token: str) -> int | float | str:
         return token if decimal[2] and len(token) > 15 else number
     if _KEPT_AS_TEXT.fullmatch(token):
         return token
-    raise ValueError(f"{clipped(token)} is no number of EDN")
+    raise ValueError(f"{clipped(token)} is not a valid number in EDN")

@@ -117,7 +117,9 @@ def history_of(
         if not (first and is_call_record(first[0][1])):
             return _of_op_maps(chain(first, rest), locate, nil_reads, order).unpacked()
         if order == "lines":
-            raise HistoryError(f"{locate(first[0][0])}: calls and returns have their own order; omit --order")
+            raise HistoryError(
+                f"{locate(first[0][0])}: records with Call and Return are always ordered by their times; omit --order"
+            )
         unused: set[str] = set()
         ops = op_maps_of(chain(first, rest), locate, unused)
         history = _history(columns_of(op for _, op in ops), lambda at: locate(ops[at][0]), None, None)
@@ -172,7 +174,7 @@ def _times(written: Sequence[Any], locate: Callable[[int], str], order: Order | 
             yield time_of(time)
         except ValueError as error:
             if order != "lines":
-                raise HistoryError(f"{locate(at)}: {error}; --order lines ignores times") from None
+                raise HistoryError(f"{locate(at)}: {error}; to ignore times, use --order lines") from None
             yield None
 
 
@@ -302,7 +304,11 @@ class _Operations:
             at, later = next(
                 (at, later) for at, (one, later) in enumerate(pairwise(self.index), 1) if later <= one
             )
-            raise self.fault(at, f"index {later} after a larger one; a history's order is the order in time")
+            raise self.fault(
+                at,
+                f"index {later} is not larger than the previous index;"
+                " list the operations in the order in which they happened",
+            )
         return self.index
 
     def final_reads(self) -> list[int]:
@@ -342,8 +348,8 @@ class _Operations:
             raise ValueError(f"process {shown(name)} completed {f}, but had invoked {self.f[began]}")
         if self._clock and self._clock[at] < self._clock[began]:
             raise ValueError(
-                f"ends at {self.time[at]}, before it began at {self.time[began]};"
-                " the order of the lines ignores times"
+                f"the operation ends at {self.time[at]}, before it began at {self.time[began]};"
+                " to ignore times, use --order lines"
             )
         self.f[at] = self.f[began]
         if value is ABSENT:
@@ -425,7 +431,11 @@ class _Timeline:
         operations, times = self._operations, self._times
         if not self._timed:
             at = next(at for at, time in enumerate(times) if type(time) is not int or time < 0)
-            raise operations.fault(at, f"time {shown(times[at])}; the order of time needs one everywhere")
+            raise operations.fault(
+                at,
+                f"time {shown(times[at])} is not valid; to be ordered by time,"
+                " every operation needs a time of 0 or more",
+            )
         next_times: dict[int, int] = {}
         keys = []
         for at in range(len(times) - 1, -1, -1):

@@ -64,7 +64,7 @@ def read_text(text: str, path: Path, order: str | None = None) -> History:
     """Read the operations of a text that was read from `path`, as read_ops does."""
     if order == "lines":
         raise HistoryError(
-            f"{path}: the operations of this format are in order of time_ns, not of their lines"
+            f"{path}: the operations of this format are in order of time_ns, not of their lines; omit --order"
         )
     return History(_ops(text.encode(), path))
 
@@ -191,25 +191,28 @@ def _op(record: Any) -> Op:
     if not isinstance(record, dict):
         raise ValueError("not an operation: expected a JSON object")
     if missing := sorted(_REQUIRED - record.keys()):
-        raise ValueError(f"an operation without {', '.join(missing)}")
+        raise ValueError(f"the operation lacks {', '.join(missing)}")
     if unknown := sorted(record.keys() - set(FIELDS)):
-        raise ValueError(f"an operation has no field {', '.join(unknown)}; expected {', '.join(FIELDS)}")
+        raise ValueError(
+            f"the operation has the unknown field {', '.join(unknown)}; expected only {', '.join(FIELDS)}"
+        )
     process, witness = record["process"], record.get("witness")
     if not (
         _is_int(record["index"]) and _is_int(record["time_ns"]) and (_is_int(process) or process == "nemesis")
     ):
         raise ValueError(
-            'index and time_ns must be whole numbers of 64 bits, process a whole number or "nemesis"'
+            'index and time_ns must be whole numbers of 64 bits, and process must be a whole number or "nemesis"'
         )
     if record["type"] not in TYPES or not isinstance(record["f"], str):
         raise ValueError(
-            f"type {record['type']!r} and f {record['f']!r}; expected one of {', '.join(TYPES)}, and a name"
+            f"type {record['type']!r} and f {record['f']!r}; type must be one of {', '.join(TYPES)},"
+            " and f must be the operation's name"
         )
     if not (witness is None or _is_int(witness)):
         raise ValueError(f"witness {witness!r}; expected a log index or null")
     for name in ("node", "error"):
         if not isinstance(record.get(name), str | None):
-            raise ValueError(f"{name} {record[name]!r}; expected a text or null")
+            raise ValueError(f"{name} {record[name]!r}; expected a string or null")
     return Op(**record)
 
 

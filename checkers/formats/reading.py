@@ -87,7 +87,7 @@ def read_history(
     """
     path = Path(path)
     if format is not None and format not in FORMATS:
-        raise HistoryError(f"no format {format!r}; expected one of {', '.join(FORMATS)}")
+        raise HistoryError(f"there is no format {format!r}; expected one of {', '.join(FORMATS)}")
     try:
         if path.is_dir():
             return _read_folder(path, format, order, compact)
@@ -162,7 +162,7 @@ def _read_folder(path: Path, format: str | None, order: Order | None, compact: b
 
     columns = next((each for each in (path, path / "columns") if (each / "columns.json").is_file()), None)
     if columns is not None and order == "lines":
-        raise HistoryError(f"{path}: a run's operations are in order of time_ns, not of lines")
+        raise HistoryError(f"{path}: a run's operations are in order of time_ns, not of lines; omit --order")
     if format is None and columns == path:
         return History(read_columns(path))
     if format is None and columns is not None:
@@ -215,7 +215,9 @@ def _all_of(file: io.BufferedIOBase, path: Path) -> bytes:
 
 def _expect_small(size_bytes: int, path: Path) -> None:
     if size_bytes > MAX_BYTES:
-        raise HistoryError(f"{path}: more than {MAX_BYTES} bytes; such a history is kept as columns")
+        raise HistoryError(
+            f"{path}: the history has more than {MAX_BYTES} bytes; store a history of this size in the columns format"
+        )
 
 
 def _pipe(path: Path) -> bytes:
@@ -224,7 +226,7 @@ def _pipe(path: Path) -> bytes:
     with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as pipe:  # noqa: PTH123
         while (first := pipe.read(1)) == b"":  # None: there is a writer, who has not written yet
             if time.monotonic() > deadline_s:
-                raise HistoryError(f"{path}: a pipe that nobody writes to")
+                raise HistoryError(f"{path}: no process writes to this pipe")
             time.sleep(0.01)
         os.set_blocking(pipe.fileno(), True)
         return (first or b"") + _all_of(io.BufferedReader(pipe), path)
@@ -244,7 +246,7 @@ def _decoded(raw: bytes, path: Path) -> str:
     if (nul := text.find("\0")) >= 0:
         raise HistoryError(f"{place(path, text, nul)}: not a text file: it holds NUL characters")
     if text.isspace():
-        raise HistoryError(f"{path}: nothing but white space")
+        raise HistoryError(f"{path}: the file contains nothing but white space")
     return text if "\n" in text else text.replace("\r", "\n")
 
 

@@ -134,7 +134,8 @@ def _expect_ungrouped(cells: set[str], where: str) -> None:
     separated = [cell for cell in cells if _DECIMAL.fullmatch(cell.replace(",", "."))]
     if separated and all(map(_GROUPED.fullmatch, separated)) and any(map(str.isdigit, cells)):
         raise HistoryError(
-            f"{where}: {min(separated)} may have decimals or thousands; save whole numbers without separators"
+            f"{where}: the separator in {min(separated)} may mark decimals or thousands;"
+            " save whole numbers without separators"
         )
 
 

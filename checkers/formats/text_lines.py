@@ -45,7 +45,7 @@ def read_log(text: str, path: Path, order: Order | None = None) -> History:
     lines = _Lines(_COLOUR.sub("", text), path, _IN_LOG)
     history = history_of(lines.records(), lambda at: f"{path}:{at}", nil_reads=None, order=order)
     if not history.ops:
-        raise HistoryError(f"{path}: not a single operation of a client among its {lines.skipped} lines")
+        raise HistoryError(f"{path}: found no client operation in its {lines.skipped} lines")
     history.facts["skipped_lines"] = lines.skipped
     return history
 
@@ -71,7 +71,7 @@ class _Lines:
                 in_error = record.get("error") is not None
                 yield number, record
             elif line and _HEAD.startswith(line) and number == 1 + self._text.count("\n"):
-                raise HistoryError(f"{self._path}:{number}: {clipped(line)} is a line cut short")
+                raise HistoryError(f"{self._path}:{number}: the line {clipped(line)} is cut short")
             elif self._line is _ALONE and line.strip() and not in_error:  # an error may have many lines
                 raise HistoryError(
                     f"{self._path}:{number}: expected PROCESS :TYPE :F VALUE, found {clipped(line)}"
@@ -108,5 +108,5 @@ def _value(text: str, where: str) -> tuple[Any, str | None]:
     try:
         ((_, (value, *error)),) = Edn(f"[[{text}]]", where).collections()
     except (HistoryError, ValueError):
-        raise HistoryError(f"{where}: {clipped(text)} is no value") from None
+        raise HistoryError(f"{where}: {clipped(text)} is not a valid EDN value") from None
     return value, " ".join(map(str, error)) or None

@@ -264,9 +264,10 @@ def _expect_one_name(model: Model, calls: Iterable[Call], keyed: bool) -> None:
             first = names.setdefault(key, call.invoke) if name is not None else call.invoke
             if first.value != call.invoke.value:
                 raise HistoryError(
-                    f"op {call.invoke.index}: {call.invoke.f} of {shown(call.invoke.value)}, but op {first.index}"
-                    f" has {shown(first.value)}; a {model.name} is one lock: name each of many as [name, nil], and"
-                    " leave out who acquires it"
+                    f"op {call.invoke.index}: {call.invoke.f} of {shown(call.invoke.value)},"
+                    f" but op {first.index} has {shown(first.value)}; a {model.name} is one lock."
+                    " For several locks, write each value as [name, nil];"
+                    " do not put the lock's owner in the value"
                 )
 
 
@@ -288,8 +289,8 @@ def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
         return frozen(key), swap, completed[1:] if _is_triple(completed) else completed
     if not _is_pair(call.invoke.value):
         raise HistoryError(
-            f"op {call.invoke.index}: value {shown(call.invoke.value)}; expected [key, value], since the"
-            " history is of many objects"
+            f"op {call.invoke.index}: value {shown(call.invoke.value)}; expected [key, value],"
+            " since the history has several objects"
         )
     key, invoked = call.invoke.value
     return frozen(key), invoked, completed[1] if _is_pair(completed) and completed[0] == key else completed
@@ -319,7 +320,7 @@ def _function(model: Model, name: str) -> str:
     f = _ALIASES.get(model.name, {}).get(name, name)
     if model.functions and f not in model.functions:
         known = model.functions - {"miss"} | {DELETE}.intersection(_ALIASES.get(model.name, ()))
-        raise ValueError(f"{model.name} knows no operation {name}; it knows {listed(sorted(known))}")
+        raise ValueError(f"{model.name} has no operation {name}; it supports {listed(sorted(known))}")
     return f
 
 
@@ -353,8 +354,8 @@ def _meaning(
     if f in ("read", "get") and invoked is not None and kind == "ok" and invoked != completed:
         # Some recorders put the answer into the invocation, too. This is another value: most likely a key.
         raise ValueError(
-            f"{name} of {literal(invoked)}, but a {name} has no argument; name one of many objects as"
-            f" [{literal(invoked)}, nil]"
+            f"{name} of {literal(invoked)}, but a {name} has no argument; if that is the key of an object,"
+            f" write [{literal(invoked)}, nil]"
         )
     if invoked is None and kind != "info" and f in model.blind and name not in _WITHOUT:
         invoked = completed  # some clients record the argument only with the answer
@@ -377,7 +378,7 @@ def _argument(model: Model, f: str, invoked: Any) -> Hashable:
     if model.name in _NUMBERS:
         return _number(f, invoked)
     if f == "append" and model.name == "kv" and not isinstance(invoked, str):
-        raise ValueError(f"append of {shown(invoked)} to a key; expected a text")
+        raise ValueError(f"append of {shown(invoked)} to a key; expected a string")
     return frozen(invoked)
 
 
@@ -420,7 +421,7 @@ def _seen(name: str, completed: Any) -> Any:
 
 def _permits(f: str, value: Any) -> int:
     if type(value) is not int or value < 1:
-        raise ValueError(f"{f} of {shown(value)}; expected nil, or how many permits")
+        raise ValueError(f"{f} of {shown(value)}; expected nil, or a number of permits (1 or more)")
     return value
 
 

@@ -204,7 +204,8 @@ class Keys:
             return self._retired.execute(statement, values).fetchone()
         except sqlite3.Error as error:
             raise HistoryError(
-                f"judged keys cannot be kept in a temporary file ({error}); set TMPDIR"
+                f"cannot store the keys that are already checked in a temporary file ({error});"
+                " set TMPDIR to a writable folder with free space"
             ) from None
 
     def _all(self, before: _Proof | None, calls: list[Call]) -> list[Call]:

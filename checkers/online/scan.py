@@ -57,7 +57,9 @@ class Scan:
         ops = parse_ops(block, self._file, self._lines + 1)
         ends = np.flatnonzero(np.frombuffer(block, np.uint8) == ord("\n")) + (self.bytes + 1)
         if [op.index for op in ops] != [*range(self._lines, self._lines + len(ends))]:
-            raise IrregularError(f"{self._file}: the indices are not the numbers of the lines")
+            raise IrregularError(
+                f"{self._file}: the indices of the operations do not match their line numbers"
+            )
         times = [op.time_ns for op in ops]
         if not self._lines:
             self._first_ns = self._last_ns = times[0]
@@ -109,7 +111,9 @@ class Scan:
                 if op.type == "info":
                     retired.add(process)
             else:
-                raise IrregularError(f"op {op.index} does not follow from the last one of process {process}")
+                raise IrregularError(
+                    f"op {op.index} does not match the previous operation of process {process}"
+                )
         return calls
 
     def _take(self, calls: Sequence[Call]) -> None:

@@ -44,7 +44,7 @@ def begun(model: str, history: History, initial: Any, *, keyed: bool) -> History
         if state is None:
             return []
         if type(state) is not kind:
-            raise HistoryError(f"{model} cannot begin as {shown(state)}; expected {expected}")
+            raise HistoryError(f"{model} cannot have the initial state {shown(state)}; expected {expected}")
         if kind is bool:  # the call has no argument
             return [None] if state else []
         return state if isinstance(state, list) else [state]
@@ -68,7 +68,8 @@ def expect_keys(initial: Any, keys: Iterable[Any]) -> None:
     """Raise HistoryError if `initial` gives states per key, but the history has none of these keys."""
     if type(initial) is dict and initial and initial.keys().isdisjoint(map(str, keys)):
         raise HistoryError(
-            f"the history has no key {next(iter(initial))}; an object gives the initial state of each key"
+            f"the history has no key {next(iter(initial))}; an initial state that is an object must map the"
+            " history's keys to their states"
         )
 
 

@@ -24,7 +24,7 @@ def expect_known(history: History, known: Collection[str], model: str) -> None:
     for op in history.ops:
         if op.f not in known and op.process != NEMESIS:
             raise HistoryError(
-                f"op {op.index}: {model} knows no operation {op.f}; it knows {listed(sorted(known))}"
+                f"op {op.index}: {model} has no operation {op.f}; it supports {listed(sorted(known))}"
             )
 
 
@@ -179,7 +179,8 @@ def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
         value = call.invoke.value
         if not is_pair(value):
             raise HistoryError(
-                f"op {call.invoke.index}: value {value!r:.60}; expected [key, value] of one of many objects"
+                f"op {call.invoke.index}: value {value!r:.60}; expected [key, value],"
+                " since the history has several objects"
             )
         _, ops = objects.setdefault(identity(value[0]), (value[0], []))
         ops.append(_with_value(call.invoke, value[1]))

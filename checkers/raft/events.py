@@ -71,8 +71,8 @@ def _event(event: Any, node: str, boot: int) -> Event:
         raise ValueError(f"an event of schema {event.get('v')!r}; expected {VERSION}")
     if event.get("node") != node or event.get("boot") != boot:
         raise ValueError(
-            f"an event of {event.get('node')!r}, boot {event.get('boot')!r}, in the log of {node}, boot"
-            f" {boot}"
+            f"an event of {event.get('node')!r}, boot {event.get('boot')!r},"
+            f" does not belong in the log of {node}, boot {boot}"
         )
     for name in ("seq", "time_ns"):
         if not isinstance(event.get(name), int):

@@ -50,7 +50,7 @@ def transactions(
     from crosswind.checkers.transactions.micro_ops import to_columns
 
     if kind not in KINDS:
-        raise HistoryError(f"no transactions are called {kind!r}; expected one of {', '.join(KINDS)}")
+        raise HistoryError(f"{kind!r} is not a kind of transaction; expected one of {', '.join(KINDS)}")
     if kind == "list-append" and initial is not None:
         raise HistoryError("lists start empty; only registers can have an initial value")
     names = split_names(consistency)

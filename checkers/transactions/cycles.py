@@ -30,7 +30,7 @@ def worst_cycles(graph: Graph, stuck: Collection[int]) -> list[Cycle]:
             found += [next((cycle for cycle in cycles if cycle is not None), None)]
         if any(found):
             return [cycle for cycle in found if cycle is not None]
-    raise AssertionError("nodes without a place are on no cycle")
+    raise AssertionError("some nodes of the graph could not be ordered, but no cycle was found among them")
 
 
 def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -> Cycle | None:

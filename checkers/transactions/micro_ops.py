@@ -46,14 +46,16 @@ def _pairs(history: History) -> Iterator[tuple[Op | None, Op | None]]:
         open_pair = pending.pop(op.process, None)
         if op.type != "invoke":
             if open_pair is None:
-                raise HistoryError(f"op {op.index}: process {op.process} completed what it had not invoked")
+                raise HistoryError(
+                    f"op {op.index}: process {op.process} completed a transaction that it had not invoked"
+                )
             open_pair[1] = op
             continue
         if open_pair is not None:
             assert open_pair[0] is not None  # only invocations are pending
             raise HistoryError(
-                f"op {op.index}: process {op.process} invoked a transaction while its op"
-                f" {open_pair[0].index} was still open; a process has one at a time"
+                f"op {op.index}: process {op.process} invoked a transaction while its op {open_pair[0].index}"
+                " was still open; a process has one transaction at a time"
             )
         pending[op.process] = [op, None]
         pairs.append(pending[op.process])
@@ -149,7 +151,7 @@ class _Table:
             self.version.append(self._read(op, key, value) if status == OK else -1)
         else:
             raise HistoryError(
-                f'op {op.index}: micro-operation {_shortened(f)}; {self.kind} knows "r" and "{self.write}"'
+                f'op {op.index}: micro-operation {_shortened(f)}; {self.kind} supports only "r" and "{self.write}"'
             )
         self.element_first.append(len(self.elements))
 
@@ -202,7 +204,7 @@ class _Table:
         try:
             rows = {name: np.array(column, np.int64) for name, column in self.rows.items()}
         except OverflowError:
-            raise HistoryError("a process or an index has a number beyond 64 bits") from None
+            raise HistoryError("a process number or an index does not fit in 64 bits") from None
         return TransactionColumns(
             self.kind,
             rows["status"].astype(np.uint8),

@@ -29,7 +29,7 @@ def verify(
     commits = [t for t, committed in order if committed]
     starts = [t for t, committed in order if not committed]
     if len({*commits}) < len(commits) or {*commits} != {*starts} or not acknowledged <= {*commits}:
-        raise WrongOrderError("not every acknowledged transaction is in the order once")
+        raise WrongOrderError("the order does not contain every acknowledged transaction exactly once")
     if model.time:
         _check_time(c, model.time, order)
     if model.includes("snapshot-isolation"):
@@ -50,7 +50,10 @@ def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, boo
             latest[process] = max(latest[process], invoked if invoked >= 0 else returned)
             latest[None] = max(latest[None], invoked)
         elif returned < max(latest[process], latest[None] if time == REALTIME else -1):
-            raise WrongOrderError(f"{named(c, t)} comes after one that was invoked when it had returned")
+            raise WrongOrderError(
+                f"{named(c, t)} is ordered after another transaction,"
+                " but returned before that transaction was invoked"
+            )
 
 
 def _run(c: TransactionColumns, order: Sequence[tuple[int, bool]], *, alone: bool) -> None:
@@ -81,7 +84,7 @@ def _run(c: TransactionColumns, order: Sequence[tuple[int, bool]], *, alone: boo
         now += 1
         for key, versions in own.items():
             if commits[key][-1][0] > snapshot:
-                raise WrongOrderError(f"{named(c, t)} overwrote what it had not seen")
+                raise WrongOrderError(f"{named(c, t)} overwrote a version that it had not seen")
             written[key] += versions
             commits[key].append((now, len(written[key])))
 
@@ -92,7 +95,9 @@ def _check_read(c: TransactionColumns, j: int, written: Sequence[int]) -> None:
     else:
         right = c.plain.version[j] == (written[-1] if written else INITIAL)
     if not right:
-        raise WrongOrderError(f"{read_in_words(c, j)}, which is not what was there at its turn")
+        raise WrongOrderError(
+            f"{read_in_words(c, j)}, which differs from the key's value at that point of the order"
+        )
 
 
 class _Read(NamedTuple):
@@ -230,7 +235,7 @@ class _Versions:
             c.plain.f[i] for i in range(read.op + 1, c.plain.first[t + 1]) if c.plain.key[i] == read.key
         )
         if model.includes("cursor-stability") and next(following, READ) == WRITE and missed != t:
-            raise WrongOrderError(f"{named(c, t)} overwrote what it had not seen")
+            raise WrongOrderError(f"{named(c, t)} overwrote a version that it had not seen")
         if model.includes("read-atomic") and any(
             each.key == read.key and each.seen != read.seen for each in reads
         ):
@@ -240,7 +245,9 @@ class _Versions:
                 if other.seen and (model.includes("read-atomic") or other.op < read.op):
                     writer = self.writers[other.key][other.seen - 1]
                     if writer != t and self.number.get((read.key, writer), -1) >= read.seen:
-                        raise WrongOrderError(f"{named(c, t)} saw one write of a transaction, not another")
+                        raise WrongOrderError(
+                            f"{named(c, t)} saw one write of a transaction, but missed another of its writes"
+                        )
         if model.includes("consistent-view") and missed != t and self._follows(t, missed):
             raise WrongOrderError(f"{named(c, t)} missed a write that came before what it saw")
 

@@ -55,7 +55,7 @@ def test_at_equal_times_invocations_come_first() -> None:
         ([op(0, 1, 7, "invoke"), op(1, 2, 7, "invoke")], "op 1: process 7 invoked append while its append"),
         (
             [op(0, 1, 7, "invoke"), op(1, 2, 7, "info"), op(2, 3, 7, "invoke")],
-            "op 2: process 7 continued after the info of op 1",
+            "op 2: process 7 continued after op 1 ended with type info",
         ),
         ([op(0, 1, 7, "invoke"), op(1, 2, 7, "ok", "read")], "op 1: completes read, but op 0 invoked append"),
         ([op(0, 5, 7, "invoke"), op(1, 4, 7, "ok")], "op 1: ends before op 0 began"),
@@ -98,10 +98,10 @@ def test_a_heal_that_failed_healed_nothing() -> None:
 @pytest.mark.parametrize(
     ("faults", "complaint"),
     [
-        (fault(1, "kill", [], 1, 5)[1:], "step 1 completed a inject that it did not start"),
+        (fault(1, "kill", [], 1, 5)[1:], "step 1 completed its inject without having started it"),
         (fault(1, "kill", [], 1, 5)[2:], "step 1 healed a fault that it did not inject"),
         (fault(1, "kill", [], 1, 5) + fault(1, "kill", [], 9, None), "step 1 has a second inject"),
-        ([op(0, 1, "nemesis", "invoke", "kill", value=None)], "needs the number of its step"),
+        ([op(0, 1, "nemesis", "invoke", "kill", value=None)], 'with a whole number in "step"'),
     ],
 )
 def test_faults_that_contradict_themselves_are_refused(faults: list[Op], complaint: str) -> None:
@@ -149,10 +149,13 @@ def test_json_lines_hold_exactly_the_operations(tmp_path: Path) -> None:
     [
         ("{", "not a line of JSON"),
         ("[]", "expected a JSON object"),
-        ('{"index":1}', "an operation without f, process, time_ns, type, value"),
-        ('{"index":1,"time_ns":1,"process":"me","type":"ok","f":"x","value":1}', "process a whole number"),
+        ('{"index":1}', "the operation lacks f, process, time_ns, type, value"),
+        (
+            '{"index":1,"time_ns":1,"process":"me","type":"ok","f":"x","value":1}',
+            "process must be a whole number",
+        ),
         ('{"index":1,"time_ns":1,"process":1,"type":"done","f":"x","value":1}', "type 'done'"),
-        ('{"index":1,"time_ns":1,"process":1,"type":"ok","f":"x","value":1,"who":2}', "no field who"),
+        ('{"index":1,"time_ns":1,"process":1,"type":"ok","f":"x","value":1,"who":2}', "unknown field who"),
         ('{"index":1,"time_ns":1,"process":1,"type":"ok","f":"x","value":1,"witness":"a"}', "witness 'a'"),
         ("\udcff", "not a line of JSON"),
     ],

@@ -63,7 +63,7 @@ def test_each_file_gets_a_line(files: dict[str, str], capsys: pytest.CaptureFixt
     assert first.startswith(f"{files['yes']}  yes  2 operations  ") and first.endswith(" s")
     assert second.startswith(f"{files['no']}  no  2 operations  ")
     assert err.splitlines() == [
-        f"{files['torn']}:1:1: this is never closed; was the file cut short?",
+        f"{files['torn']}:1:1: this bracket is never closed; was the file cut short?",
         f"{files['contradictory']}:3:1: process 0 completed write without having invoked it",
     ]
 
@@ -83,7 +83,7 @@ def test_json_has_an_object_for_each_file(files: dict[str, str], capsys: pytest.
     assert no["anomalies"][0]["kind"] == "never-written"
     assert (bad["valid"], bad["error"]) == (
         "bad input",
-        f"{files['torn']}:1:1: this is never closed; was the file cut short?",
+        f"{files['torn']}:1:1: this bracket is never closed; was the file cut short?",
     )
 
 

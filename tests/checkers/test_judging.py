@@ -184,16 +184,21 @@ def test_answers(model: str, calls: Any, valid: Validity) -> None:
             "register",
             [("write", ["x", 1]), ("read", "x", 1)],
             None,
-            r"op 2: read of x, but a read has no argument; name one of many objects as \[x, nil\]",
+            r"op 2: read of x, but a read has no argument; if that is the key of an object, write \[x, nil\]",
         ),
-        ("semaphore", [("acquire", "x")], None, "op 0: acquire of x; expected nil, or how many permits"),
+        ("semaphore", [("acquire", "x")], None, "op 0: acquire of x; expected nil, or a number of permits"),
         (
             "semaphore",
             [("acquire", None)],
             -1,
-            "semaphore cannot begin as -1; expected how many permits it has",
+            "semaphore cannot have the initial state -1; expected its number of permits",
         ),
-        ("rw-register", [("txn", [["w", "x", 1]])], UNKNOWN_VALUE, "rw-register cannot begin as unknown"),
+        (
+            "rw-register",
+            [("txn", [["w", "x", 1]])],
+            UNKNOWN_VALUE,
+            "rw-register cannot have an unknown initial state",
+        ),
     ],
 )
 def test_what_a_model_cannot_take_is_refused(model: str, calls: Any, initial: Any, complaint: str) -> None:
@@ -245,7 +250,7 @@ def test_an_object_may_begin_with_something(model: str, initial: Any, look: Any,
     assert judge(one_by_one(look), model, initial=initial).valid is YES
     assert judge(one_by_one(look), model, initial=wrong).valid is NO
     if model not in ("register", "kv"):  # which hold anything
-        with pytest.raises(HistoryError, match=f"{model} cannot begin as x; expected "):
+        with pytest.raises(HistoryError, match=f"{model} cannot have the initial state x; expected "):
             judge(one_by_one(look), model, initial="x")
 
 
@@ -267,7 +272,9 @@ def test_each_key_may_begin_with_something_else(model: str, initial: Any, looks:
     run = one_by_one(*((f, [key, None if f in reads else v], [key, v]) for f, key, v in looks))
     assert judge(run, model, initial=initial, keyed=True).valid is YES
     assert judge(run, model, initial=initial | {"a": [1] if model == "set-final" else 1}).valid is NO
-    with pytest.raises(HistoryError, match="the history has no key q; an object gives the initial state of"):
+    with pytest.raises(
+        HistoryError, match="the history has no key q; an initial state that is an object must map"
+    ):
         judge(run, model, initial={"q": initial["a"]})
 
 

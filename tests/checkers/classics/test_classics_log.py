@@ -125,11 +125,11 @@ def test_equal_records_cannot_be_told_apart() -> None:
 @pytest.mark.parametrize(
     ("call", "complaint"),
     [
-        ((0, "append", 1, 1), "log knows no operation append; it knows send, poll, txn"),
+        ((0, "append", 1, 1), "log has no operation append; it supports send, poll, txn"),
         ((0, "send", [["send", 0, 1]], [["send", 0, 1]]), r"a send returned 1; expected \[offset, value\]"),
         (
             (0, "send", [["send", 0, 1]], [["send", 0, [0, 2]]]),
-            "op 1: a send of 2, which op 0 had not asked for",
+            r"op 1: reports a send of 2, which its invocation \(op 0\) had not asked for",
         ),
         ((0, "poll", [["poll"]], [["poll", {0: [1]}]]), r"poll returned 1; expected \[offset, value\]"),
         ((0, "poll", [["pull"]], [["pull"]]), "expected a list of"),

@@ -166,7 +166,7 @@ def test_at_least_once_delivery_allows_duplicates_and_excuses_no_loss() -> None:
     excused = judge(lossy, "total-queue", auto_ack=True)
     assert excused.valid is YES
     assert 'delivery = "at-least-once"' in excused.warnings[0]
-    with pytest.raises(HistoryError, match="no delivery 'twice'"):
+    with pytest.raises(HistoryError, match="delivery 'twice' is not supported"):
         judge(whole, "total-queue", delivery="twice")
 
 

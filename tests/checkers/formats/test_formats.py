@@ -101,20 +101,20 @@ def test_edn_is_read_in_pieces_of_any_size(monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("[{:a 1}\n {:b 2", ":2:2: this is never closed"),
+        ("[{:a 1}\n {:b 2", ":2:2: this bracket is never closed"),
         ("[{:a 1}\n {:b 2]", ":2:7: ] where } should close what began at h.edn:2:2"),
         ("{:a 1}\n  )", ":2:3: ) closes nothing"),
-        ('{:a\n "b}', ":2:2: a text that is never closed"),
-        ("{:a}", ":1:4: a map with a key that has no value"),
-        ("{:a 1 :a 2}", ":1:11: a map with the same key twice"),
+        ('{:a\n "b}', ":2:2: a string is never closed"),
+        ("{:a}", ":1:4: a map has a key that has no value"),
+        ("{:a 1 :a 2}", ":1:11: a map has the same key twice"),
         ("[{:a 1} 7 {:b 2}]", ":1:16: expected nothing but maps"),
         ("[{:a 1}] {:b 2}", ":1:15: expected nothing but maps"),
         ("{:a 1} 7", ":1:8: expected nothing but maps"),
-        ("{:a @}", ":1:5: '@' is no EDN"),
-        ("{:a 08x}", ":1:5: '08x' is no number"),
-        ('{:a "\\q"}', ":1:5: a text with \\'q'"),
-        ("{:a \\frog}", ":1:5: \\'frog' is no character"),
-        ("{:a #}", ":1:5: '#' is no EDN"),
+        ("{:a @}", ":1:5: '@' is not valid EDN"),
+        ("{:a 08x}", ":1:5: '08x' is not a valid number"),
+        ('{:a "\\q"}', ":1:5: a string contains \\'q'"),
+        ("{:a \\frog}", ":1:5: \\'frog' is not a valid character"),
+        ("{:a #}", ":1:5: '#' is not valid EDN"),
         ("[#_]", ":1:2: #_ with nothing after it"),
     ],
 )
@@ -258,11 +258,11 @@ def test_transactions_need_neither_f_nor_process_nor_invocations(tmp_path: Path)
         ("[[1 2]]", ":1:2: expected an operation's map"),
         (
             "{:process 0 :type :invoke :f :read :time 5}{:process 0 :type :ok :f :read :time 4}",
-            ":1:44: ends at 4, before it began at 5",
+            ":1:44: the operation ends at 4, before it began at 5",
         ),
         (
             "{:process 0 :type :invoke :f :read :index 5}{:process 0 :type :ok :f :read :index 4}",
-            ":1:45: index 4 after a larger one",
+            ":1:45: index 4 is not larger than the previous index",
         ),
         (
             "{:type :ok :value [[:r 1 [2]]]}{:type :invoke :value [[:r 1 nil]]}",
@@ -321,8 +321,8 @@ def test_etcd_logs(tmp_path: Path) -> None:
         ),
         ("INFO  jepsen.util - 2\t:inv", ":9: expected PROCESS :TYPE :F VALUE"),
         ("INFO  jepsen.util - 2\t:invoke\t:read\t \n", ":9: expected PROCESS :TYPE :F VALUE"),
-        ("INFO  jepsen.util - 2\t:invoke\t:cas\t[3", ":9: '[3' is no value"),
-        ("INFO  jeps", ":9: 'INFO  jeps' is a line cut short"),
+        ("INFO  jepsen.util - 2\t:invoke\t:cas\t[3", ":9: '[3' is not a valid EDN value"),
+        ("INFO  jeps", ":9: the line 'INFO  jeps' is cut short"),
     ],
 )
 def test_a_fault_in_an_etcd_log_has_its_line(tmp_path: Path, more: str, complaint: str) -> None:
@@ -348,7 +348,7 @@ def test_only_the_last_line_of_an_etcd_log_can_be_cut_short(tmp_path: Path) -> N
 
 
 def test_a_log_without_operations_is_refused(tmp_path: Path) -> None:
-    assert "not a single operation" in refused(tmp_path, ETCD.splitlines()[2])
+    assert "found no client operation" in refused(tmp_path, ETCD.splitlines()[2])
 
 
 def test_formats_are_found_by_content_or_forced(tmp_path: Path) -> None:
@@ -398,9 +398,9 @@ def test_columns_are_arrays_of_numbers(tmp_path: Path) -> None:
     [
         ("f.bin", lambda raw: b"\x09\x00" + raw[2:], "a column points outside its dictionary"),
         ("node.bin", lambda raw: b"\xf0\xff" + raw[2:], "a column points outside its dictionary"),
-        ("value.blob", lambda raw: raw[:-1], "not the texts that its offsets describe"),
-        ("value.blob", lambda raw: b"," * len(raw), "not the texts that its offsets describe"),
-        ("value.offsets.bin", lambda raw: raw[:8] + b"\xff" * 8 + raw[16:], "not the texts that its offsets"),
+        ("value.blob", lambda raw: raw[:-1], "does not match its offsets"),
+        ("value.blob", lambda raw: b"," * len(raw), "does not have valid JSON at its offsets"),
+        ("value.offsets.bin", lambda raw: raw[:8] + b"\xff" * 8 + raw[16:], "does not match its offsets"),
         ("error.offsets.bin", lambda raw: raw[8:], "bytes; expected"),
         ("columns.json", lambda raw: raw.replace(b'"count": 300', b'"count": -1'), "count is -1"),
         ("columns.json", lambda raw: raw[:-9], "not JSON"),
@@ -417,7 +417,7 @@ def test_torn_columns_are_refused(tmp_path: Path, file: str, change: Any, compla
 
 def test_json_lines_say_why_and_not_only_that(tmp_path: Path) -> None:
     line = '{"index":0,"time_ns":1,"process":0,"type":"ok","f":"x","value":1,"node":3}\n'
-    with pytest.raises(HistoryError, match=":1: node 3; expected a text or null"):
+    with pytest.raises(HistoryError, match=":1: node 3; expected a string or null"):
         read_ops(written(tmp_path, line))
 
 

@@ -61,30 +61,30 @@ def test_values(text: str, value: Any) -> None:
 @pytest.mark.parametrize(
     ("text", "complaint"),
     [
-        ("[" * (MAX_DEPTH + 1), f"h:1:{MAX_DEPTH + 1}: nested more than {MAX_DEPTH} deep"),
-        (f"[[{'9' * (MAX_DIGITS + 1)}]]", "h:1:3: a number of 4301 characters; at most 4300 are read"),
+        ("[" * (MAX_DEPTH + 1), f"h:1:{MAX_DEPTH + 1}: values are nested more than {MAX_DEPTH} deep"),
+        (f"[[{'9' * (MAX_DIGITS + 1)}]]", "h:1:3: a number has 4301 characters; the limit is 4300"),
         ("[[-1e999]]", "h:1:3: '-1e999' is too large for a floating-point number"),
         ("[[1e999]]", "h:1:3: '1e999' is too large for a floating-point number"),
-        ("[[:]]", "h:1:3: ':' is no EDN"),
-        ("[[a\x01]]", "h:1:3: 'a\\x01' is no EDN"),
-        ("[[+1x]]", "h:1:3: '+1x' is no number"),
-        ("[[1]\n [2\n [3", "h:3:2: this is never closed"),
-        ("[{:a 1}", "h:1:1: this is never closed"),
+        ("[[:]]", "h:1:3: ':' is not valid EDN"),
+        ("[[a\x01]]", "h:1:3: 'a\\x01' is not valid EDN"),
+        ("[[+1x]]", "h:1:3: '+1x' is not a valid number"),
+        ("[[1]\n [2\n [3", "h:3:2: this bracket is never closed"),
+        ("[{:a 1}", "h:1:1: this bracket is never closed"),
         ("[#_ ]", "h:1:2: #_ with nothing after it"),
         ("[#_ 1 #_]", "h:1:7: #_ with nothing after it"),
         ("[(1})]", "h:1:4: } where ) should close what began at h:1:2"),
         ("[[1)]", "h:1:4: ) where ] should close what began at h:1:2"),
-        ("{:a 1} {:a 2 :a}", "h:1:16: a map with a key that has no value"),
-        ("{:a 1 :b}{:a 1 :b}", "h:1:9: a map with a key that has no value"),
-        ("{:a 1 :b 2}{:a 1 :b}", "h:1:20: a map with a key that has no value"),
-        ("{1 2 1 3}", "h:1:9: a map with the same key twice"),
-        ("{:a 1 :a 2}", "h:1:11: a map with the same key twice"),
+        ("{:a 1} {:a 2 :a}", "h:1:16: a map has a key that has no value"),
+        ("{:a 1 :b}{:a 1 :b}", "h:1:9: a map has a key that has no value"),
+        ("{:a 1 :b 2}{:a 1 :b}", "h:1:20: a map has a key that has no value"),
+        ("{1 2 1 3}", "h:1:9: a map has the same key twice"),
+        ("{:a 1 :a 2}", "h:1:11: a map has the same key twice"),
         ("7 {:a 1}", "h:1:8: expected nothing but maps"),
         ("[{:a 1} 7]", "h:1:10: expected nothing but maps"),
-        ("#1 {:a 1}", "h:1:1: '#1' is no EDN"),
-        (r'["\ud800"]', "h:1:2: a text with half a character"),
-        (r"[\udc00]", "h:1:2: a text with half a character"),
-        (f"[[{'a' * 50}@]]", f"h:1:3: '{'a' * 40}\\u2026' is no EDN"),
+        ("#1 {:a 1}", "h:1:1: '#1' is not valid EDN"),
+        (r'["\ud800"]', "h:1:2: a string contains half a character"),
+        (r"[\udc00]", "h:1:2: a string contains half a character"),
+        (f"[[{'a' * 50}@]]", f"h:1:3: '{'a' * 40}\\u2026' is not valid EDN"),
     ],
 )
 def test_faults_have_their_place(text: str, complaint: str) -> None:
@@ -152,7 +152,7 @@ def test_positions_are_the_files_own_only_where_every_operation_has_one(tmp_path
     assert [op.index for op in read(tmp_path, invoke(0, index=5) + nemesis + ok(0, index=9)).ops] == [5, 9]
     assert [op.index for op in read(tmp_path, invoke(0) + nemesis + ok(0)).ops] == [0, 2]
     assert refused(tmp_path, invoke(0, index=5) + ok(0, index=5)).endswith(
-        "index 5 after a larger one; a history's order is the order in time"
+        "index 5 is not larger than the previous index; list the operations in the order in which they happened"
     )
 
 
@@ -245,5 +245,5 @@ def test_a_log_has_other_lines_and_errors(tmp_path: Path) -> None:
     history = read(tmp_path, f"INFO\n{LOG}\nINFO  jep\n{LOG.replace('invoke', 'info').strip()}\t:timed-out\n")
     assert [(op.value, op.error) for op in history.ops] == [(3, None), (3, ":timed-out")]
     assert history.facts["skipped_lines"] == 2
-    assert refused(tmp_path, f"{LOG}INFO  jep") == ":2: 'INFO  jep' is a line cut short"
+    assert refused(tmp_path, f"{LOG}INFO  jep") == ":2: the line 'INFO  jep' is cut short"
     assert refused(tmp_path, f"{LOG}INFO  jepsen.util - 0\t:ok\t:write\t").startswith(":2: expected PROCESS")

@@ -92,15 +92,15 @@ def test_texts_that_are_cut_elsewhere_are_refused(tmp_path: Path) -> None:
     for middle in (3, 5):
         offsets = b"".join(number.to_bytes(8, "little") for number in (0, middle, 8))
         (tmp_path / "value.offsets.bin").write_bytes(offsets)
-        assert "not the texts that its offsets describe" in refusal(lambda: read_columns(tmp_path))
+        assert "does not have valid JSON at its offsets" in refusal(lambda: read_columns(tmp_path))
     (tmp_path / "value.offsets.bin").write_bytes(b"".join(at.to_bytes(8, "little") for at in (0, 4, 8)))
     assert len(read_columns(tmp_path)) == 2
     (tmp_path / "value.blob").write_bytes(b"nullnull ")
-    assert "9 bytes, which are not the texts" in refusal(lambda: read_columns(tmp_path))
+    assert "(9 bytes) does not match its offsets" in refusal(lambda: read_columns(tmp_path))
     (tmp_path / "value.blob").write_bytes(b"nullnull")
     offsets = b"".join(number.to_bytes(8, "little", signed=True) for number in (4, 4, 8))
     (tmp_path / "value.offsets.bin").write_bytes(offsets)
-    assert "8 bytes, which are not the texts" in refusal(lambda: read_columns(tmp_path))
+    assert "(8 bytes) does not match its offsets" in refusal(lambda: read_columns(tmp_path))
 
 
 @pytest.mark.parametrize(
@@ -183,14 +183,16 @@ def test_an_operations_line_has_its_fields(tmp_path: Path) -> None:
     assert read_ops(lines(tmp_path, FIRST)) == [Op(0, 1, 0, "invoke", "write", 1)]
     for name in FIRST:
         lacking = {key: value for key, value in FIRST.items() if key != name}
-        assert said(FIRST, lacking) == f"2: an operation without {name}"
-    assert said(FIRST | {"colour": 1}).startswith("1: an operation has no field colour; expected index")
+        assert said(FIRST, lacking) == f"2: the operation lacks {name}"
+    assert said(FIRST | {"colour": 1}).startswith(
+        "1: the operation has the unknown field colour; expected only index"
+    )
     for number in (1 << 63, -(1 << 63) - 1, True, 1.5):
         assert said(FIRST | {"time_ns": number}).startswith("1: index and time_ns must be whole numbers")
         assert said(FIRST | {"witness": number}).startswith("1: witness ")
     assert said(FIRST | {"process": "me"}).startswith("1: index and time_ns must be whole numbers")
-    assert said(FIRST | {"node": 3}).startswith("1: node 3; expected a text or null")
-    assert said(FIRST | {"error": 3}).startswith("1: error 3; expected a text or null")
+    assert said(FIRST | {"node": 3}).startswith("1: node 3; expected a string or null")
+    assert said(FIRST | {"error": 3}).startswith("1: error 3; expected a string or null")
     assert said(FIRST | {"value": json.loads(nested(101))}).startswith("1: not a line of JSON (nested")
     assert said(FIRST, "", " ", "{").startswith("4: not a line of JSON")
 
@@ -244,7 +246,7 @@ def test_a_pipe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     os.mkfifo(pipe)
     with monkeypatch.context() as patch:
         patch.setattr("crosswind.checkers.formats.reading.WRITER_WITHIN_S", 0.1)
-        assert refusal(lambda: read_history(pipe)).endswith("a pipe that nobody writes to")
+        assert refusal(lambda: read_history(pipe)).endswith("no process writes to this pipe")
     for packed in (bytes, gzip.compress):
         writer = Thread(target=pipe.write_bytes, args=[packed(EDN.encode())])
         writer.start()

@@ -156,5 +156,5 @@ def test_operations_may_begin_anywhere_in_a_file(around: str) -> None:
     ops = "{:process 0 :type :invoke :f :read}\n{:process 0 :type :ok :f :read :value 1}"
     assert len(read_edn(around % ops, Path("h")).ops) == 2
     assert not read_edn("[ \n]", Path("h")).ops
-    with pytest.raises(HistoryError, match="h:1:1: this is never closed; was the file cut short"):
+    with pytest.raises(HistoryError, match="h:1:1: this bracket is never closed; was the file cut short"):
         read_edn("{", Path("h"))

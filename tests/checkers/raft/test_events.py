@@ -48,8 +48,8 @@ def test_a_last_line_cut_short_is_left_out_at_every_byte(tmp_path: Path) -> None
     ("change", "complaint"),
     [
         ({"v": 2}, "schema 2; expected 1"),
-        ({"node": "n2"}, "an event of 'n2', boot 1, in the log of n1, boot 1"),
-        ({"boot": 3}, "boot 3, in the log of n1, boot 1"),
+        ({"node": "n2"}, "an event of 'n2', boot 1, does not belong in the log of n1, boot 1"),
+        ({"boot": 3}, "boot 3, does not belong in the log of n1, boot 1"),
         ({"seq": None}, "seq is missing"),
         ({"event": "dream"}, "unknown kind 'dream'"),
         ({"term": "one"}, "term of a term event"),

@@ -52,9 +52,9 @@ def test_the_worst_of_several_verdicts() -> None:
 
 def test_a_no_has_anomalies_and_nothing_else_has() -> None:
     for validity in (YES, UNKNOWN, VACUOUS):
-        with pytest.raises(ValueError, match="anomalies exactly when"):
+        with pytest.raises(ValueError, match="must have anomalies if it is 'no'"):
             Verdict("test", validity, "", (Anomaly("odd", ""),))
-    with pytest.raises(ValueError, match="anomalies exactly when"):
+    with pytest.raises(ValueError, match="must have anomalies if it is 'no'"):
         Verdict("test", NO, "")
 
 
@@ -126,7 +126,7 @@ def test_a_process_does_one_thing_after_the_other() -> None:
     again = Op(2, 3, 0, "invoke", "a", 2)
     assert len(list(History([begun, Op(1, 2, 0, "fail", "a", 1), again]).calls())) == 2
     assert refusal(begun, Op(1, 2, 0, "info", "a", 1), again).startswith(
-        "op 2: process 0 continued after the info"
+        "op 2: process 0 continued after op 1 ended with type info"
     )
 
 

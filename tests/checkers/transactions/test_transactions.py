@@ -328,7 +328,7 @@ def test_a_long_cycle_is_shown_in_part() -> None:
             None,
             [["w", "x", 1]],
             "list-append",
-            'op 1: micro-operation "w"; list-append knows "r" and "append"',
+            'op 1: micro-operation "w"; list-append supports only "r" and "append"',
         ),
         (None, [["append", "x", 1]], "rw-register", 'op 1: micro-operation "append"; rw-register knows'),
         (None, [["r", "x", 1]], "list-append", "op 1: read 1; expected the list's elements, or nil"),
@@ -374,9 +374,11 @@ def test_bad_histories() -> None:
         HistoryError, match="op 1: process 0 invoked a transaction while its op 0 was still open"
     ):
         lists(history([begun, begun]))
-    with pytest.raises(HistoryError, match="op 1: process 1 completed what it had not invoked"):
+    with pytest.raises(HistoryError, match="op 1: process 1 completed a transaction that it had not invoked"):
         lists(history([begun, (1, "ok", [])]))
-    with pytest.raises(HistoryError, match="no transactions are called 'sets'; expected one of list-append"):
+    with pytest.raises(
+        HistoryError, match="'sets' is not a kind of transaction; expected one of list-append"
+    ):
         transactions(history([]), "sets")  # type: ignore[arg-type]
     with pytest.raises(HistoryError, match="no consistency model 'eventual'; expected one of"):
         lists(history([]), "eventual")
