@@ -71,7 +71,7 @@ def members(nodes: object, users: Facts) -> dict[str, Member]:
     ]
     if not isinstance(nodes, tuple | list) or not nodes:
         raise ClusterError(
-            f"nodes is {nodes!r}; expected a tuple of those services that are nodes, of {', '.join(known)}"
+            f"nodes is {nodes!r}; expected a tuple of the services that are nodes, chosen from {', '.join(known)}"
         )
     found = {}
     for node in nodes:

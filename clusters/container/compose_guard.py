@@ -88,11 +88,16 @@ def _neighbours(service: Facts, users: Facts) -> Iterator[str]:
         kind, _, container = (service.get(setting) or "none").partition(":")
         is_own = kind in ("none", "bridge", "default", "private", "shareable", "service")
         if not is_own and not service_of(container, users):
-            yield f"has `{setting}: {service[setting]}`, which leads out of the test: use `service:NAME`"
+            yield (
+                f"has `{setting}: {service[setting]}`, which shares a namespace with something outside the"
+                " test: use `service:NAME`"
+            )
     for network in service.get("networks", ()):
         driver = users.get("networks", {}).get(network, {}).get("driver", "bridge")
         if driver not in ("bridge", "overlay"):
-            yield f"is in the {driver} network {network}, which leads out of the test: use `driver: bridge`"
+            yield (
+                f"is in the {driver} network {network}, which reaches outside the test: use `driver: bridge`"
+            )
 
 
 def _socket_in(mounted: Path) -> Path | None:

@@ -218,8 +218,9 @@ def _consented(it: Settings, may_reach: object) -> list[str]:
     if refused := [host for host in found if host not in allowed]:
         places = ", ".join(f"{host} ({found[host]})" for host in refused)
         raise ClusterError(
-            f"{it.name} leads out of the copy, to {places}, and trials would repeat its writes there: change that in"
-            f" a second Compose file, or consent with --may-reach={','.join(refused)} (in a file or class: may_reach)"
+            f"{it.name} uses a server outside the test's containers: {places}."
+            " Trials would repeat its writes there; change the address in a second Compose file,"
+            f" or allow it with --may-reach={','.join(refused)} (in a file or class: may_reach)"
         )
     return [*found]
 

@@ -54,8 +54,9 @@ def containers_of(stack: Stack) -> dict[str, Service]:
         role, mode = role_of(service.name), stack.file["services"][service.name].get("network_mode", "")
         if mode.startswith(("service:", "container:")) and not service.once:
             raise ClusterError(
-                f"{service.name} has `network_mode: {mode}`, so its calls cannot be told from those of that service;"
-                " give it a network of its own in a second Compose file"
+                f"{service.name} has `network_mode: {mode}`, so its calls cannot be distinguished from those"
+                " of the container whose network it shares; give it a network of its own in a second Compose"
+                " file"
             )
         for name in [role] if service.count == 1 else [f"{role}-{it + 1}" for it in range(service.count)]:
             if found.setdefault(name, service) is not service:

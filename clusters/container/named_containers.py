@@ -53,7 +53,10 @@ class NamedContainers(HasNetwork):
         for node, facts in self._found.items():
             mode = facts["HostConfig"]["NetworkMode"]
             if mode == "host" or mode.startswith("container:"):
-                raise ClusterError(f"{node} shares its network ({mode}), so a fault would harm others, too")
+                raise ClusterError(
+                    f"{node} shares its network ({mode}), so a network fault would also affect programs"
+                    " outside this container"
+                )
         python = run_command(f"crosswind-fault-{os.getpid()}", await asyncio.to_thread(image, self._engine))
         self._network = await start_shaper(python, self._seed, lambda error: None)  # the heal reports its end
         await self._network.move(
@@ -103,7 +106,8 @@ class NamedContainers(HasNetwork):
         for node in nodes:
             if self._found[node]["HostConfig"]["AutoRemove"]:
                 raise ClusterError(
-                    f"{node} was started with --rm: it would be removed, and could not be started again"
+                    f"{node} was started with --rm: this fault would remove the container,"
+                    " so it could not be started again; start it without --rm"
                 )
 
 
@@ -117,7 +121,9 @@ def _find(word: str, everything: Sequence[Facts], hint: str) -> Facts:
         names = ", ".join(sorted(_name(facts) for facts in everything if facts["State"]["Running"]))
         raise ClusterError(f"there is no container {word}; running: {names or 'none'}; {hint}")
     if len(found) > 1:
-        raise ClusterError(f"{word} may be {' or '.join(sorted(map(_name, found)))}: name one of them")
+        raise ClusterError(
+            f"{word} is ambiguous: it may be {' or '.join(sorted(map(_name, found)))}; name one of them"
+        )
     if found[0]["State"]["Status"] != "running":
         raise ClusterError(
             f"{_name(found[0])} is {found[0]['State']['Status']}; expected a running container"

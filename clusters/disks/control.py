@@ -29,7 +29,7 @@ def ask(directory: Path, do: str, **arguments: Any) -> Any:
             connection.connect(_address(directory))
         except ConnectionRefusedError:
             raise ClusterError(
-                f"{directory} has no disk; `crosswind disk mount {directory}` makes one"
+                f"{directory} has no disk; create one with `crosswind disk mount {directory}`"
             ) from None
         line = ""
         try:
@@ -86,7 +86,7 @@ def listen(directory: Path) -> socket.socket:
     except OSError as error:
         server.close()
         if error.errno == errno.EADDRINUSE:
-            raise ClusterError(f"{directory} has one already") from None
+            raise ClusterError(f"{directory} already has a disk") from None
         raise
     server.listen()
     return server

@@ -281,7 +281,10 @@ def main() -> None:
         if not options.directory.is_dir():
             raise ClusterError(f"{options.directory}: no such directory; create it first")
         if any(Path(path).is_relative_to(options.directory) for path in NEEDED):
-            raise ClusterError(f"every program needs what is in {options.directory}")
+            raise ClusterError(
+                f"a disk at {options.directory} would hide system files that every program needs;"
+                " choose another directory"
+            )
         with control.listen(options.directory) as server:
             way = find_way(options.directory, private=options.private)
             daemon = Daemon(options.directory, way, strict=options.strict)

@@ -223,7 +223,7 @@ class Disk:
         for program in programs:
             if program.poll() is None and os.getpgid(program.pid) != program.pid:
                 raise ValueError(
-                    f"process {program.pid} leads no process group; start it with process_group=0"
+                    f"process {program.pid} is not the leader of a process group; start it with process_group=0"
                 )
         stopped: Tree = {}
         try:
@@ -284,5 +284,5 @@ def start(directory: Path, *options: str) -> tuple[subprocess.Popen[str], dict[s
     said = json.loads(line) if line else {"error": "its process ended"}
     if "error" in said:
         process.communicate()
-        raise ClusterError(f"no disk that can lose power can be made: {said['error']}")
+        raise ClusterError(f"cannot create a disk that can lose power: {said['error']}")
     return process, said

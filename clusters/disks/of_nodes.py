@@ -330,5 +330,5 @@ class HasDisks(ABC):
     @property
     def disks(self) -> Disks:
         if self._disks is None:
-            raise ClusterError("faults of disks need a cluster with disks=True")
+            raise ClusterError("disk faults need a cluster with disks=True")
         return self._disks

@@ -102,9 +102,9 @@ class Points:
     def arm(self, points: Collection[str] | None, but: Collection[str], nth: int) -> None:
         for point in points or ():
             if not is_point(point):
-                raise ClusterError(f"{point!r} is no crash point; write `before|after {_VERBS} FILE`")
+                raise ClusterError(f"{point!r} is not a crash point; write `before|after {_VERBS} FILE`")
         if nth < 1:
-            raise ClusterError(f"nth is {nth}; the first call is 1")
+            raise ClusterError(f"nth is {nth}; expected 1 or more, since calls are counted from 1")
         with self._changed:
             if self.at is None:
                 self._armed = _Armed(None if points is None else frozenset(points), frozenset(but), nth)

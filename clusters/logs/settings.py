@@ -27,7 +27,7 @@ class LogSettings:
         patterns = [_pattern(it) for part in parts for it in _listed(part.log_patterns)]
         if (files or patterns) and (is_external or system.way == "nodes"):
             raise ClusterError(
-                "the logs of nodes that run already cannot be read; remove log_files and log_patterns"
+                "Crosswind cannot read the logs of nodes that it does not start; remove log_files and log_patterns"
             )
         files = [file for file in dict.fromkeys(files) if file not in OUTPUT]
         return cls(tuple(files), tuple(dict.fromkeys(patterns)))
@@ -62,8 +62,11 @@ def _pattern(value: object) -> re.Pattern[str]:
         pattern: re.Pattern[str] = value if isinstance(value, re.Pattern) else re.compile(str(value))
     except re.error as error:
         raise ClusterError(
-            f"log_patterns has {value!r:.80}: {error}; for the text itself, use re.escape"
+            f"log_patterns has {value!r:.80}: {error}; to match the text literally, use re.escape"
         ) from None
     if pattern.search(""):
-        raise ClusterError(f"log_patterns has {value!r:.80}, which matches an empty line; name some text")
+        raise ClusterError(
+            f"log_patterns has {value!r:.80}, which matches an empty line;"
+            " use a pattern that needs at least one character"
+        )
     return pattern

@@ -34,7 +34,7 @@ def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -
     for package, patterns in sources.items():
         spec = find_spec(package)
         if spec is None or spec.origin is None:
-            raise ClusterError(f"faults of links need {package}: pip install {package}")
+            raise ClusterError(f"network faults need {package}: pip install {package}")
         root = Path(spec.origin).parent
         for file in (file for pattern in patterns for file in root.glob(pattern)):
             files[Path(*package.split("."), file.relative_to(root))] = file.read_bytes()

@@ -115,7 +115,7 @@ def own_directory(directory: Path | None = None) -> Path:
     directory = directory or _home(Path(gettempdir()))
     directory.mkdir(mode=0o700, exist_ok=True)
     if not _is_ours(directory):
-        raise ClusterError(f"{directory} is not this user's own directory; remove it")
+        raise ClusterError(f"{directory} is not a directory that belongs to this user; remove it")
     return directory
 
 

@@ -226,7 +226,7 @@ class HasNetwork:
     @property
     def _shaper(self) -> Links:
         if self._network is None:
-            raise ClusterError("faults of links need a running cluster")
+            raise ClusterError("network faults need a running cluster")
         return self._network
 
     async def cut(self, links: Sequence[Pair], kind: str = "packets") -> Facts:

@@ -207,7 +207,9 @@ class LocalCluster(Observed, Supervised):
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
         """Cut links. Raises ClusterError for a cut of messages if the connections are encrypted."""
         if kind == "messages" and self._tls is not None:
-            raise ClusterError("with TLS_DIR set, links cannot see messages, so only packets can be cut")
+            raise ClusterError(
+                "with TLS_DIR set, the proxies cannot see the encrypted messages, so only packets can be cut"
+            )
         return await super().cut(links, kind)
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:

@@ -51,15 +51,19 @@ class NamedProcesses:
             os.close(pidfd_open(os.getpid()))
         except OSError as error:
             raise ClusterError(
-                f"faults of processes need pidfd_open of Linux 5.3 ({error.strerror}); those of containers do not"
+                f"process faults need pidfd_open, which Linux has since 5.3 ({error.strerror});"
+                " container faults work without it"
             ) from None
         parents = {pid: entry.parent for pid, entry in table().items() if process_state(pid) not in ENDED}
         for word in self._words:
             pid = _find(word, parents)
             if os.getpid() in family([pid]):
-                raise ClusterError(f"process {pid} has started this command, which would end or stop with it")
+                raise ClusterError(
+                    f"process {pid} has started this command, so the fault would also end or stop this"
+                    " command; run it from another shell"
+                )
             if process_state(pid) == "T":
-                raise ClusterError(f"process {pid} is stopped already")
+                raise ClusterError(f"process {pid} is already stopped")
             self._roots[f"{_program(pid)} (pid {pid})"] = pid
         self.nodes = tuple(self._roots)
 
@@ -118,7 +122,7 @@ class NamedProcesses:
                 except ProcessLookupError:  # it has ended
                     continue
                 except PermissionError:
-                    raise ClusterError("a process is another user's: use sudo") from None
+                    raise ClusterError("a target process belongs to another user: use sudo") from None
         return tree
 
     def _signal(self, nodes: Sequence[str], number: signal.Signals) -> None:
@@ -161,10 +165,12 @@ def _find(word: str, parents: dict[int, int]) -> int:
     named = [pid for pid in parents if _program(pid) == word]
     found = [pid for pid in named if parents[pid] not in named]
     if not found:
-        raise ClusterError(f"there is no process of a program {word}; expected its name or its id")
+        raise ClusterError(
+            f"there is no process of a program named {word}; give the name of a running program, or a process id"
+        )
     if len(found) > 1:
         raise ClusterError(
-            f"{word} may be process {' or '.join(map(str, found))}: name one of them by its id"
+            f"{word} is ambiguous: it may be process {' or '.join(map(str, found))}; name one of them by its id"
         )
     return found[0]
 

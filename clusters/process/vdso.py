@@ -282,7 +282,7 @@ def image() -> Image:
     """Return the parsed vDSO. Raises ClusterError on platforms where wall clocks cannot be changed."""
     if sys.platform != "linux" or platform.machine() != "x86_64" or sys.maxsize < 2**32:
         raise ClusterError(
-            f"wrong wall clocks need Linux on an x86-64 processor, not {sys.platform} on {platform.machine()}"
+            f"wall clock faults need Linux on an x86-64 processor, not {sys.platform} on {platform.machine()}"
         )
     return parse(own())
 
@@ -291,7 +291,7 @@ def own() -> bytes:
     """Read the vDSO of this process."""
     found = re.search(r"^(\w+)-(\w+) .*\[vdso\]$", Path("/proc/self/maps").read_text(), re.MULTILINE)
     if found is None:
-        raise ClusterError("wrong wall clocks need a kernel with a vDSO; start Linux without vdso=0")
+        raise ClusterError("wall clock faults need a kernel with a vDSO; start Linux without vdso=0")
     start, end = (int(address, 16) for address in found.groups())
     return ctypes.string_at(start, end - start)
 
@@ -310,7 +310,8 @@ def parse(elf: bytes) -> Image:
             functions[place] = elf[place : place + _JUMP.size], _JUMP.pack(0xE9, jump)
     if len(functions) < len(FUNCTIONS) or room + CODE_AT + len(made) > len(elf):
         raise ClusterError(
-            "wrong wall clocks need another kernel: its vDSO lacks a function, or room for ours"
+            "wall clock faults need another kernel: this kernel's vDSO lacks a clock function,"
+            " or has no room for Crosswind's code"
         )
     return Image(len(elf), functions, room)
 

@@ -167,7 +167,9 @@ class WallClocks:
             deadline_s = time.monotonic() + SIGNAL_OBEYED_S
             while (state := clock.state()) != "free":
                 if time.monotonic() > deadline_s:
-                    raise ClusterError(f"process {clock.pid} of {name} does not stop, so its clock stays")
+                    raise ClusterError(
+                        f"process {clock.pid} of {name} could not be paused in time, so its clock was not changed"
+                    )
                 if state == "inside":
                     os.kill(clock.pid, signal.SIGCONT)
                 await asyncio.sleep(0.001)
@@ -217,7 +219,9 @@ def check() -> None:
             clock.skew(0, 0, 0.0)
             if clock.read():
                 return
-        raise ClusterError("wrong wall clocks need a kernel that lets us change the memory of our children")
+        raise ClusterError(
+            "wall clock faults need a kernel that lets a process change the memory of its child processes"
+        )
     finally:
         child.kill()
         child.communicate()

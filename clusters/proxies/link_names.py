@@ -27,4 +27,6 @@ def expect_roles(option: str, links: Collection[Pair], roles: Collection[str]) -
     """Raise ValueError if an end of a link is neither an address nor one of these roles."""
     for end in (end for link in links for end in link):
         if end not in roles and re.fullmatch(r"[\w-]+", end):
-            raise ValueError(f"{option} names {end!r}, which is no role; there are: {', '.join(roles)}")
+            raise ValueError(
+                f"{option} names {end!r}, which is not a role; the roles are: {', '.join(roles)}"
+            )

@@ -47,7 +47,7 @@ def command(name: str) -> list[str]:
     try:
         words = shlex.split(os.environ.get(COMMAND_VARIABLE, "")) or ["ssh"]
     except ValueError as error:
-        raise ClusterError(f"{COMMAND_VARIABLE} is no command: {error}") from None
+        raise ClusterError(f"{COMMAND_VARIABLE} is not a valid command: {error}") from None
     if not any("{}" in word for word in words):
         words += [*(SSH_OPTIONS if Path(words[0]).name == "ssh" else ()), "{}"]
     if Path(words[0]).name == "ssh":
@@ -109,9 +109,7 @@ class Connection:
         except asyncio.TimeoutError:
             self._lose(f"no shell has answered within {CONNECTED_WITHIN_S:g} s")
         if self.lost:
-            raise ClusterError(
-                f"{self.name}: {self.lost} (`{shlex.join(words)}` must work without a question)"
-            )
+            raise ClusterError(f"{self.name}: {self.lost} (`{shlex.join(words)}` must work without a prompt)")
         process.stdin.write(bundle.code())
         self.facts = await self.ask("hello", timeout_s=CONNECTED_WITHIN_S)
         await self.catch_up()
@@ -170,7 +168,7 @@ class Connection:
     async def _ask(self, verb: str, timeout_s: float, **arguments: Any) -> Any:
         try:
             if self._pipe is None or self.lost:
-                raise ClusterError("it is not connected")
+                raise ClusterError("the machine is not connected")
             return await self._pipe.ask(verb, timeout_s=timeout_s, **arguments)
         except ClusterError as error:
             if verb == "beat":
@@ -253,5 +251,7 @@ class Connection:
 def _below(directory: Path, name: str) -> Path:
     """Return the local path of a file that a machine names. Raises ClusterError if it is outside `directory`."""
     if name.startswith("/") or ".." in name.split("/"):
-        raise ClusterError(f"a machine has sent the file {name!r}")
+        raise ClusterError(
+            f"a machine sent the file name {name!r}, which could point outside the target folder"
+        )
     return directory / name

@@ -76,7 +76,7 @@ class Fleet:
                 (at for at in self.listen if at != node and self.dialled[at] == self.dialled[node]), ""
             ):
                 raise ClusterError(
-                    f"{self.of[twin].name} and {it.name} have the address {self.dialled[node]}{_name_it(it)}"
+                    f"{self.of[twin].name} and {it.name} have the same address {self.dialled[node]}{_name_it(it)}"
                 )
         bound = await self.each(
             lambda node, it: it.ask("listen", address=self.listen[node], ports=[*ports[node]])
@@ -102,7 +102,10 @@ class Fleet:
         self._callers = await self.each(lambda _, it: it.ask("callers"))
         for node, it in self.of.items():
             if self._callers[node].get(CLIENTS) in it.addresses:
-                raise ClusterError(f"{it.name} is the machine of the harness; run the test from another one")
+                raise ClusterError(
+                    f"{it.name} is the machine that runs the harness, so it cannot be a node;"
+                    " run the test from another machine"
+                )
 
     def addresses(self, node: str) -> dict[str, list[str]]:
         """Return {other node, or CLIENTS: all source addresses that its packets may have when they arrive at `node`}.
@@ -129,7 +132,7 @@ class Fleet:
                 for address in addresses:
                     if (other := senders.setdefault(address, peer)) != peer:
                         both = f"both {names[other]} and {names[peer]} reach {names[node]} from {address}"
-                        return f"faults of links need an address for each machine, but {both}"
+                        return f"network faults need an address for each machine, but {both}"
         return ""
 
 
@@ -172,4 +175,4 @@ async def _dialled(_: str, it: Connection) -> str:
 
 
 def _name_it(it: Connection, word: str = "") -> str:
-    return f"{', ' + word if word else ';'} name the address that all can dial, as in {it.name}=10.0.0.1"
+    return f"{', ' + word if word else ';'} give an address that all machines can reach, as in {it.name}=10.0.0.1"

@@ -50,10 +50,12 @@ def unpack(into: Path) -> str:
 
 def main(token: str, folder: str, path: str, connection: str) -> None:
     if not os.access(folder, os.W_OK | os.X_OK):
-        raise ClusterError(f"it cannot write to {folder}; set CROSSWIND_SSH_DIR to a folder on its disk")
+        raise ClusterError(
+            f"the machine cannot write to {folder}; set CROSSWIND_SSH_DIR to a folder on its disk"
+        )
     tempfile.tempdir = os.path.realpath(folder)
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGALRM):
-        signal.signal(number, lambda *_: sys.exit("it was told to end"))
+        signal.signal(number, lambda *_: sys.exit("a signal told Crosswind's process on the machine to end"))
     with contextlib.ExitStack() as stack:
         stack.enter_context(hold(token, 0, "it is the same machine as another in the list; name each once"))
         busy = "another run holds it; wait for that run, or for 20 s if its harness is gone"

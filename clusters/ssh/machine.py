@@ -25,7 +25,7 @@ def machines(text: str) -> list[Machine]:
     for word in map(str.strip, text.split(",")):
         if not (parts := re.fullmatch(r"(\w[\w.@:/%+\[\]-]*)(?:=(\w[\w.-]*))?", word, re.ASCII)):
             raise ClusterError(
-                f"{word!r} is no machine; expected NAME or NAME=ADDRESS, with commas between them"
+                f"{word!r} is not a valid machine; expected NAME or NAME=ADDRESS, with commas between them"
             )
         if any(parts[1] == other.name for other in found):
             raise ClusterError(f"{parts[1]} is named twice; each node needs a machine of its own")

@@ -19,7 +19,9 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
     """Return {name: (method, the arguments that it takes)} of a class or an object. Raises ClusterError."""
     system = Description.of(system)
     if not system.has_actions:
-        raise ClusterError(f"maintenance is not supported, since the class names no methods, as in {EXAMPLE}")
+        raise ClusterError(
+            f"maintenance is not supported, since the class names no methods for it; name them as in {EXAMPLE}"
+        )
     names = system.maintenance
     if isinstance(names, (set, frozenset)):
         names = sorted(names, key=str)
@@ -35,6 +37,9 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
             if one.name in _EVEN_WITH_DEFAULT or (one.default is one.empty and one.name != "self")
         ]
         if others := [one for one in takes if one not in ARGUMENTS]:
-            raise ClusterError(f"`{name}` takes `{others[0]}`; it may take any of {', '.join(ARGUMENTS)}")
+            raise ClusterError(
+                f"`{name}` takes `{others[0]}`, which is not a known argument;"
+                f" it may take any of {', '.join(ARGUMENTS)}"
+            )
         actions[name] = method, takes
     return actions

@@ -163,7 +163,8 @@ class Described(ABC):
         ) -> subprocess.CompletedProcess[bytes]:
             if threading.current_thread() is thread:
                 raise TypeError(
-                    "a command on a node blocks; in an async method, use `await asyncio.to_thread(node.run, …)`"
+                    "a command on a node would block the event loop; in an async method,"
+                    " use `await asyncio.to_thread(node.run, …)`"
                 )
             return asyncio.run_coroutine_threadsafe(self.run_on(name, argv, stdin, timeout_s), loop).result()
 

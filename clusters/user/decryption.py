@@ -66,8 +66,9 @@ class Decryption:
             pairs = [(a, b) for a in callers for b in servers if b not in (a, CLIENT)]
             if not pairs:
                 raise ClusterError(
-                    f'decrypt has "{caller} -> {server}", which is no link; name the caller, and then another role'
-                    " that it calls. A server that runs already becomes a role with crosswind.External"
+                    f'decrypt has "{caller} -> {server}", which is not a link; name the caller,'
+                    " and then another role that it calls. To make a role of a server that is already"
+                    " running, use crosswind.External"
                 )
             self.links |= dict.fromkeys(pairs, f"{caller} -> {server}")
         if named and not find_spec("trustme"):

@@ -45,7 +45,9 @@ class Layout:
         for role, part in system.parts.items():
             for node in _names(role, part):
                 if node in roles or (node != role and node in system.roles):
-                    raise ClusterError(f"two roles have a node {node}; give one of them another name")
+                    raise ClusterError(
+                        f"the name {node} is used by two roles or their nodes; give one of the roles another name"
+                    )
                 roles[node], ports[node] = role, _ports(part.ports or {}, f"ports of role {role}")
         if len(roles) > MOST_NODES:
             raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are possible")
@@ -64,7 +66,7 @@ class Layout:
         for role, members in groups.items():
             if not isinstance(members, (tuple, list)) or not set(members) <= set(nodes):
                 raise ClusterError(
-                    f"roles[{role!r}] is {members!r}; expected a tuple of some of {', '.join(nodes)}"
+                    f"roles[{role!r}] is {members!r}; expected a tuple of node names, chosen from {', '.join(nodes)}"
                 )
             roles |= dict.fromkeys(members, role)
         given, places = system.ports, system.nodes
@@ -99,7 +101,8 @@ def _names(role: object, part: Description) -> list[str]:
         or role in RESERVED
     ):
         raise ClusterError(
-            f"a role is called {role!r}; use letters, digits, - and _, but not {', '.join(RESERVED)}"
+            f"a role is called {role!r}, which is not a valid name; start with a letter,"
+            f" use at most 41 letters, digits, - and _, and avoid the reserved names {', '.join(RESERVED)}"
         )
     if part.start is None and not isinstance(part.source, External):
         raise ClusterError(

@@ -82,7 +82,7 @@ class Roles(Described, Supervised):
     def _expect_ours(self, nodes: Sequence[str]) -> None:
         for name in self.external.keys() & nodes:
             raise ClusterError(
-                f"{name} runs already, so only its connections can be harmed; aim at another role"
+                f"{name} is an external server, so faults can affect only its connections; target another role"
             )
 
     async def expect_supervisor(self) -> None:
@@ -287,7 +287,7 @@ class Roles(Described, Supervised):
         self, name: str, argv: Sequence[str], stdin: bytes = b"", timeout_s: float = 60.0
     ) -> subprocess.CompletedProcess[bytes]:
         if name in self.external:
-            raise ClusterError(f"{name} runs already, so no command can run there")
+            raise ClusterError(f"{name} is an external server, so no command can run there")
         directory = self._places[name].directory
         directory.mkdir(parents=True, exist_ok=True)
         with TemporaryDirectory(prefix="command-", dir=self._data_dir) as made:

@@ -42,7 +42,9 @@ def upgradable(system: Description) -> dict[str, tuple[str, ...]]:
 def check_versions(system: Description) -> None:
     """Raise ClusterError unless the nodes can be upgraded."""
     if not system.is_local:
-        raise ClusterError("upgrade is not supported, since only `start` can start another version")
+        raise ClusterError(
+            "upgrade is not supported, since only a system with a `start` method can start another version"
+        )
     if not (roles := upgradable(system)):
         for name, how in (it for part in (system, *system.parts.values()) for it in _missing(part).items()):
             raise ClusterError(f"upgrade needs {name}, which is not installed; to install: {how}")

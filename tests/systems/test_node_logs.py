@@ -137,7 +137,7 @@ def test_a_match_far_into_a_line_is_shown(tmp_path):
         (Setsid, {"log_patterns": "panic("}, "re.escape"),
         (Setsid, {"log_patterns": "panic|"}, "matches an empty line"),
         (Setsid, {"log_patterns": [b"panic"]}, "expected regular expressions"),
-        (Switches, {"log_patterns": "panic"}, "run already"),
+        (Switches, {"log_patterns": "panic"}, "nodes that it does not start"),
     ],
 )
 def test_what_cannot_be_looked_for_is_refused(base, attributes, said):

@@ -99,18 +99,20 @@ def find_way(directory: Path, *, private: bool) -> Way:
     Raises ClusterError, with the reason and the remedy, if no backend works.
     """
     if not sys.platform.startswith("linux"):
-        raise ClusterError("this needs Linux, or a container or virtual machine with it")
+        raise ClusterError(
+            "a disk that can lose power needs Linux; use a Linux machine, container or virtual machine"
+        )
     if not os.access(DEVICE, os.R_OK | os.W_OK):
         raise ClusterError(
-            f"{DEVICE} is missing or closed to this user; as root, `modprobe fuse` makes it and"
-            f" `chmod 666 {DEVICE}` opens it; a Docker container needs {IN_DOCKER}"
+            f"{DEVICE} is missing, or this user may not open it; as root,"
+            f" run `modprobe fuse` and `chmod 666 {DEVICE}`; a Docker container needs {IN_DOCKER}"
         )
     is_root = os.geteuid() == 0
     refused = _refusal(directory, private=private) if private or is_root else "only root mounts by itself"
     if not refused:
         return Direct(private=private)
     if is_root:
-        raise ClusterError(f"root may not mount here ({refused}); in Docker, it needs {IN_DOCKER}")
+        raise ClusterError(f"root may not mount here ({refused}); a Docker container needs {IN_DOCKER}")
     try:
         return Helped()
     except ClusterError as error:

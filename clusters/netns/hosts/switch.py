@@ -39,7 +39,8 @@ class Switch:
 
         if not client_host.is_inside():
             raise ClusterError(
-                "hosts can be reached only from among them; put `crosswind shell --` before the command"
+                "the nodes' hosts can be reached only from inside their network;"
+                " put `crosswind shell --` before the command"
             )
         try:
             self._claim()
@@ -85,7 +86,8 @@ class Switch:
                 if error.errno != errno.EADDRINUSE:
                     raise
                 raise ClusterError(
-                    "another cluster runs on these hosts; end it first, or make both systems roles of one"
+                    "another cluster runs on these hosts; end it first,"
+                    " or combine the two systems into one system with `roles`"
                 ) from None
             self._held.append(claim.detach())
 

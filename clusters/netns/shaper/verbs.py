@@ -20,8 +20,9 @@ FIRST_QUEUE = 25000
 TICK_MS = 10
 PING_MARGIN_S = 2.0
 NEEDS = (
-    "faults of links need Linux 5.13 or later with the modules nf_tables, nft_reject_inet, nfnetlink_queue and"
-    " nft_queue (or nft_compat and xt_NFQUEUE), and the capabilities SYS_ADMIN, NET_ADMIN and NET_RAW"
+    "network faults need Linux 5.13 or later with the modules nf_tables, nft_reject_inet,"
+    " nfnetlink_queue and nft_queue (or nft_compat and xt_NFQUEUE), and the capabilities SYS_ADMIN,"
+    " NET_ADMIN and NET_RAW"
 )
 
 Pairs = list[list[str]]
@@ -38,7 +39,7 @@ class _Entered:
             self.table = Table(namespace)
         except (PermissionError, FileExistsError):
             raise ClusterError(
-                f"{name} has another fault of links already, or the capability NET_ADMIN is missing"
+                f"{name} already has another network fault, or the capability NET_ADMIN is missing"
             ) from None
         self.queues.listen(FIRST_QUEUE - 1, Packet.accept, exact=False)
         self.queues.read()  # fails now, and not at the first fault, if the kernel has no queues

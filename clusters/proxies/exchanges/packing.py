@@ -27,7 +27,8 @@ def pack(parser: object, role: str) -> str:
         return base64.b64encode(pickle.dumps((sys.path, cloudpickle.dumps(parser)))).decode()
     except Exception as error:
         raise ClusterError(
-            f"parser of role {role} cannot be copied to the proxies ({error}); let it use no lock, file or socket"
+            f"parser of role {role} cannot be copied to the proxies ({error});"
+            " the parser must not refer to a lock, an open file or a socket"
         ) from None
     finally:
         if module:

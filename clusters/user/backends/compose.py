@@ -135,7 +135,8 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
                 for node in self.nodes:
                     if not any(files for _, _, files in os.walk(self._data_dir / node / "disk")):
                         raise ClusterError(
-                            f"{node} has no files in its volumes to lose; mount one at its data directory"
+                            f"{node} has no files in its volumes, so a disk fault would have no effect;"
+                            " mount a volume at its data directory"
                         )
         except BaseException:
             await self.stop()

@@ -64,8 +64,8 @@ class Act:
         except (LookupError, ValueError, AttributeError, TypeError) as error:
             names = "{a.name}, {a.host}, {b.name} and {b.host}" if fault in OF_LINKS else "{name} and {host}"
             raise ClusterError(
-                f"faults[{fault!r}]: {type(error).__name__}: {error}; its commands may contain {names}, and"
-                " other braces twice: {{ }}"
+                f"faults[{fault!r}]: {type(error).__name__}: {error}; its commands may contain {names};"
+                " write any other brace twice: {{ }}"
             ) from None
 
     async def do(self) -> None:

@@ -34,7 +34,9 @@ class HostsCluster(HasNetwork, SystemCluster):
         if not self.description.parts:  # the replicas of a database keep their connections untouched
             self.traps = None
             if self.decryption.links:
-                raise ClusterError('on hosts, decrypt needs a system with `roles`; use network="proxies"')
+                raise ClusterError(
+                    'on hosts, decrypt needs a system with `roles`; add roles, or use network="proxies"'
+                )
         self._past_faults: Facts = {}
         self._switch = Switch()
         self._watching: asyncio.Task[None] | None = None

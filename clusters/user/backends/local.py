@@ -71,7 +71,7 @@ class SystemCluster(Members, Versions, HasPoints):
         """Raise ClusterError if this machine cannot run such a cluster."""
         if not sys.platform.startswith("linux"):
             raise ClusterError(
-                "testing your own system needs Linux, or a container or virtual machine with it"
+                "testing your own system needs Linux; use a Linux machine, container or virtual machine"
             )
 
     # Starting and stopping.
@@ -237,4 +237,6 @@ async def _resolved(role: str, name: str) -> str:
     try:
         return await asyncio.to_thread(socket.gethostbyname, name)
     except (OSError, UnicodeError):
-        raise ClusterError(f"role {role}: {name} has no IPv4 address; give External one that has") from None
+        raise ClusterError(
+            f"role {role}: {name} has no IPv4 address; give External a host that has one"
+        ) from None

@@ -84,7 +84,7 @@ class SshCluster(HasNetwork, SystemCluster):
         self._needed = abilities(self.description, needs)
         self._disks = MachineDisks(self._fleet) if self._disks else None
         self._links: MachineLinks | None = None
-        self._no_links = "faults of links need a running cluster"
+        self._no_links = "network faults need a running cluster"
         self._following: set[asyncio.Task[None]] = set()
         self._undo = contextlib.ExitStack()
         self.logs = self.logs  # made now, its copies have a path that outlasts the link

@@ -74,7 +74,7 @@ class RunningCluster(Described):
         nodes = [_node(system, name, layout) for name in system.nodes]
         for name, fault in system.faults.items():
             if name not in FAULTS:
-                raise ClusterError(f"faults has {name!r}; it may have: {', '.join(FAULTS)}")
+                raise ClusterError(f"faults has the unknown key {name!r}; it may have: {', '.join(FAULTS)}")
             if not isinstance(fault, Fault):
                 raise ClusterError(f"faults[{name!r}] is {fault!r}; expected Fault(do=…, undo=…, proof=…)")
             Act(name, fault, [nodes[0], nodes[-1]] if name in OF_LINKS else nodes[:1])
@@ -146,7 +146,7 @@ class RunningCluster(Described):
         return {name: of | {"pid": self.starts[name], "gone": True} for name, of in facts.items()}
 
     async def stop_nodes(self, nodes: Sequence[str]) -> Facts:
-        raise ClusterError("a system that runs already has no command for a graceful stop; use kill")
+        raise ClusterError("a system that is already running has no command for a graceful stop; use kill")
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
         facts = await self._undo("kill", [(name,) for name in nodes])

@@ -189,7 +189,7 @@ class StackCluster(SystemCluster):
     @property
     def _held(self) -> holders.Holders:
         if self._holders is None:
-            raise ClusterError("the cluster does not run")
+            raise ClusterError("the cluster is not running")
         return self._holders
 
     def _said(self, name: str) -> Facts:

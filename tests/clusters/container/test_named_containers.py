@@ -90,7 +90,7 @@ def test_a_cut_ends_with_its_command_and_is_the_only_one_there() -> None:
     words = ["fault", "partition", "--between", A, B]
     with subprocess.Popen([sys.executable, "-m", "crosswind.harness.cli", *words]) as command:
         until(lambda: not answers(A, B))
-        with pytest.raises(ClusterError, match="has another fault of links"):
+        with pytest.raises(ClusterError, match="already has another network fault"):
             fault("partition", A, C)
         assert not answers(A, B), "the other one has not healed it"
         command.send_signal(signal.SIGKILL)

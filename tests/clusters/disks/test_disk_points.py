@@ -136,7 +136,7 @@ def test_a_held_program_is_let_go_when_the_disk_ends(mounted, tmp_path):
 
 
 def test_a_misspelt_point_is_refused(disk):
-    with pytest.raises(ClusterError, match="no crash point"):
+    with pytest.raises(ClusterError, match="not a crash point"):
         disk.arm("before fsink log")
 
 

@@ -405,7 +405,7 @@ def test_a_directory_that_cannot_be_used_stays_as_it_was(
     data = tmp_path / "data"
     data.mkdir()
     mount(data).unmount()
-    with pytest.raises(ClusterError, match="every program needs what is in /proc"):
+    with pytest.raises(ClusterError, match="a disk at /proc would hide system files"):
         Disk("/proc", private=True)  # so that a mistake would harm nobody else
     (tmp_path / "cp").write_text("#!/bin/sh\necho cannot copy >&2; exit 1")
     (tmp_path / "cp").chmod(0o755)
@@ -422,7 +422,7 @@ def test_a_killed_disk_is_cleared_away(tmp_path: Path) -> None:
     os.kill(killed.pid, signal.SIGKILL)
     with mount(tmp_path) as disk:
         assert contents(disk.path) == {"before": b"text"}
-        with pytest.raises(ClusterError, match="has one already"):
+        with pytest.raises(ClusterError, match="already has a disk"):
             Disk(tmp_path)
     assert contents(tmp_path) == {"before": b"text"}
 

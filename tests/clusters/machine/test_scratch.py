@@ -139,6 +139,6 @@ def test_links_of_other_users_lead_nowhere(tmp_path: Path) -> None:
     """In /tmp, anybody can make a link with our directory's name."""
     (tmp_path / "home" / "scratch-book").mkdir(parents=True)
     (tmp_path / f"crosswind-{os.getuid()}").symlink_to(tmp_path / "home")
-    with pytest.raises(ClusterError, match="is not this user's own"):
+    with pytest.raises(ClusterError, match="is not a directory that belongs to this user"):
         temporary()
     assert (tmp_path / "home" / "scratch-book").exists()

@@ -227,7 +227,7 @@ async def test_polls_of_the_harness_prove_nothing(lab):
 async def test_a_dead_shaper_is_reported_and_leaves_no_fault(lab):
     await lab.cut([THERE, BACK])
     async with Lab() as second:
-        with pytest.raises(ClusterError, match="a has another fault"):
+        with pytest.raises(ClusterError, match="a already has another network fault"):
             await second.start(lab.hosts)
     assert second.failed.empty()
     os.kill(lab.net.pid, signal.SIGKILL)

@@ -346,8 +346,8 @@ def test_only_callers_get_the_variables_and_keep_their_roots(own, tmp_path, monk
     [
         (True, "expected a link"),
         ("db", "expected a link"),
-        ("api -> db", "'api', which is no role; there are: client, db$"),
-        ("db -> client", "is no link"),
+        ("api -> db", "'api', which is not a role; the roles are: client, db$"),
+        ("db -> client", "is not a link"),
         ("db -> 127.0.0.1:443", "crosswind.External"),
     ],
 )

@@ -20,7 +20,7 @@ def test_a_directory_gets_a_disk_and_is_itself_again(
         return said.out if code == 0 else said.err
 
     (tmp_path / "before").write_text("text")
-    if "no disk that can lose power can be made" in (said := disk("mount")):
+    if "cannot create a disk that can lose power" in (said := disk("mount")):
         lacking("disk", "a disk that can lose power", said)
     try:
         (tmp_path / "new").write_text("text")
@@ -34,4 +34,4 @@ def test_a_directory_gets_a_disk_and_is_itself_again(
     finally:
         assert "is an ordinary directory again" in disk("unmount")
     assert [path.name for path in tmp_path.iterdir()] == ["before"]
-    assert "has no disk; `crosswind disk mount" in disk("unmount")
+    assert "has no disk; create one with `crosswind disk mount" in disk("unmount")

@@ -68,7 +68,7 @@ def test_a_process_ends_with_its_children(
 def test_a_process_that_must_be_left_alone_is() -> None:
     for word, said in (
         (os.getpid(), "has started this command"),
-        ("no-such-program", "no process of a program no-such-program"),
+        ("no-such-program", "no process of a program named no-such-program"),
         ("999999999", "no process 999999999"),
     ):
         with pytest.raises(ClusterError, match=said):
@@ -92,7 +92,7 @@ def test_a_fault_ends_with_its_command(number: signal.Signals, server: list[int]
         ("melt --node a", "invalid choice: 'melt' (choose from"),
         ("pause", "one of the arguments --node --process is required"),
         ("pause --node a,,b", "'a,,b': expected names with commas between them"),
-        ("pause --node a --for soon", "'soon'; expected a time such as"),
+        ("pause --node a --for soon", "'soon' is not valid; expected a time such as"),
         ("partition --between a", "--between: expected 2 arguments"),
         ("latency --between a b --by 11s", "--by=11s: expected a time from 1ms to 10s"),
         ("kill --process 1 --for 3s", "--for: a process does not come back after kill"),

@@ -346,7 +346,7 @@ def test_a_server_that_is_no_role_is_a_gap_of_its_link(mock):
     accepted = explored(calling(mock), retries, "lose-reply", allow_gaps=[f"api -> {mock}"])
     assert accepted.validity.value == "yes" and not accepted.complete
     assert explored(calling("{bank}", bank=crosswind.External(mock)), retries, "lose-reply").complete
-    with pytest.raises(PlanError, match="'apy', which is no role"):
+    with pytest.raises(PlanError, match="'apy', which is not a role"):
         explored(calling(mock), retries, "lose-reply", allow_gaps="client -> apy")
 
 

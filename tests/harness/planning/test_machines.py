@@ -16,8 +16,8 @@ STORE = f"{described.__file__}:Quorum"
     [
         ({"ssh": "n1,n2"}, "3 nodes need 3 machines; name 1 more, or give --nodes=2"),
         ({"ssh": "n1,n2,n1"}, "n1 is named twice"),
-        ({"ssh": "n1,,n2"}, "'' is no machine"),
-        ({"ssh": "n1,n2,-oProxyCommand=x"}, "is no machine"),
+        ({"ssh": "n1,,n2"}, "'' is not a valid machine"),
+        ({"ssh": "n1,n2,-oProxyCommand=x"}, "is not a valid machine"),
         ({"ssh": "n1,n2,n3", "network": "hosts"}, "machines have their own network"),
         ({"ssh": "n1,n2,n3", "system": "orchestrator"}, "the orchestrator runs only on this machine"),
     ],

@@ -214,7 +214,10 @@ def test_xdist_s_workers_share_the_drawn_seed(
             ("--nemesis=kill", "--nodes=2"),
             "ERROR: --nodes=2 --cluster=local: the control plane of this cluster has 1 or 3 or 5",
         ),
-        (("--nemesis=kill", "--time-limit=9d"), "ERROR: --time-limit=9d: '9d'; expected a time such as 30s"),
+        (
+            ("--nemesis=kill", "--time-limit=9d"),
+            "ERROR: --time-limit=9d: '9d' is not valid; expected a time such as 30s",
+        ),
         (("--cluster=dcoker",), "ERROR: --cluster=dcoker: no such cluster; there are: local, docker"),
     ],
 )

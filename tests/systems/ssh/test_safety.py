@@ -136,6 +136,9 @@ def test_what_a_machine_lacks_is_refused_in_one_line(bed, monkeypatch):
         f"the harness cannot reach n1 (10.88.9.9:{PORT}: Network is"
     )
     monkeypatch.setenv("CROSSWIND_SSH_DIR", "/absent")
-    assert refusal(One) == "n1: it cannot write to /absent; set CROSSWIND_SSH_DIR to a folder on its disk"
+    assert (
+        refusal(One)
+        == "n1: the machine cannot write to /absent; set CROSSWIND_SSH_DIR to a folder on its disk"
+    )
     monkeypatch.setenv("CROSSWIND_SSH_PYTHON", "python2.1")
     assert refusal(One).startswith("n1: python2.1 is not installed")
