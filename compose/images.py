@@ -105,7 +105,7 @@ def _provide_store(chosen: Mapping[str, str], base: str) -> None:
         print(f"{name} is {wanted}")
         return
     if wanted not in ("seaweedfs", DEFAULT_STORE):
-        raise Trouble(f"MINIO_IMAGE={wanted} cannot be pulled; without MINIO_IMAGE, no registry is needed")
+        raise Trouble(f"MINIO_IMAGE={wanted} cannot be pulled; unset MINIO_IMAGE to build without a registry")
     _build_stage("store", WITHOUT_MINIO, base)
     image, server = WITHOUT_MINIO, "SeaweedFS, as MINIO_IMAGE asks"
     if wanted != "seaweedfs":

@@ -180,5 +180,8 @@ def _takes(name: str, own: Any, method: str) -> list[str]:
     parameters = inspect.signature(getattr(own, method)).parameters.values()
     takes = [one.name for one in parameters if one.name in _EVEN_WITH_DEFAULT or one.default is one.empty]
     if others := [one for one in takes if one not in ARGUMENTS]:
-        raise TypeError(f"{name}.{method} takes `{others[0]}`; it may take any of {', '.join(ARGUMENTS)}")
+        raise TypeError(
+            f"{name}.{method} takes `{others[0]}`, which is not a known argument;"
+            f" it may take any of {', '.join(ARGUMENTS)}"
+        )
     return takes

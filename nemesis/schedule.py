@@ -184,7 +184,7 @@ def read(path: Path, known: Known = NEMESES) -> Schedule:
     except ScheduleError as error:
         raise ScheduleError(f"{file}: {error}") from None
     if not schedule:
-        raise ScheduleError(f"{file}: there are no faults in it")
+        raise ScheduleError(f"{file}: the schedule has no faults")
     return schedule
 
 
@@ -269,8 +269,8 @@ def _follows(where: str, data: Any) -> Follows:
         ):
             return Follows(step, when, on)
     raise ScheduleError(
-        f'{where}: {_FOLLOWS} is {data!r}, expected such as {{"step": 0, "when": "{DURING}", "on": "{SAME}"}};'
-        f' "when" may also be "{AFTER}", and "on" "{OTHERS}"'
+        f'{where}: {_FOLLOWS} is {data!r}, expected an object such as {{"step": 0, "when": "{DURING}", "on":'
+        f' "{SAME}"}}; "when" may also be "{AFTER}", and "on" may also be "{OTHERS}"'
     )
 
 

@@ -144,8 +144,8 @@ class Node:
     def _shell(self) -> Shell:
         if self.shell is None:
             raise TypeError(
-                f"no command can run on {self.name}: that needs a node which Crosswind starts, and does not work in"
-                " --client-processes"
+                f"no command can run on {self.name}: commands work only on nodes that Crosswind starts,"
+                " and not with --client-processes"
             )
         return self.shell
 
@@ -161,7 +161,7 @@ class Node:
     def _first(self) -> Address:
         for address in self.address.values():
             return address
-        raise AttributeError(f"{self.name} has no port; give its role one")
+        raise AttributeError(f"{self.name} has no port; give its role a port")
 
 
 @dataclass(frozen=True)

@@ -73,7 +73,9 @@ class Kafka(System):
                 or [it.in_sync for it in led.values()] != [min(3, len(nodes))] * PARTITIONS
             ):
                 raise ConnectionError(
-                    f"{node.name} knows the partitions {led}, and coordinators: {coordinators}"
+                    f"{node.name} is not ready yet: its partitions are {led};"
+                    " whether it has found the group coordinator and the transaction coordinator:"
+                    f" {coordinators}"
                 )
 
     def leads(self, node: Node) -> bool:

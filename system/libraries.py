@@ -30,7 +30,9 @@ def _package(name: str) -> Any:
         if spec and spec.loader and spec.submodule_search_locations:
             break
     else:
-        raise ModuleNotFoundError(f"the package {name} is not installed; there is only {first.origin}")
+        raise ModuleNotFoundError(
+            f"the package {name} is not installed; the only module with that name is {first.origin}"
+        )
     # The package needs its name while its modules import each other. Then the user's file gets the name back.
     own = sys.modules.get(name)
     package = sys.modules[name] = module_from_spec(spec)

@@ -121,7 +121,7 @@ def load(word: str, kind: Kind = SYSTEM) -> Any:
         if not kind.fits(word.thing):
             wanted = kind.expected.partition(",")[0]
             raise LoadError(
-                f"{name} is no {kind.flag}: expected a class with {wanted}{_hint(kind, word.thing)}"
+                f"{name} is not a {kind.flag}: expected a class with {wanted}{_hint(kind, word.thing)}"
             )
         return word.thing
     if kind is SYSTEM and file in SYSTEMS:
@@ -171,7 +171,9 @@ def _pick(module: ModuleType, name: str, kind: Kind, where: str) -> Any:
     if not found:
         raise LoadError(f"{where}: no class in it has {kind.expected}{_hint(kind, *own.values())}")
     if kind is not SYSTEM and len(found) > 1:
-        raise LoadError(f"{where}: add the name after a colon; there are: {', '.join(found)}")
+        raise LoadError(
+            f"{where}: several classes fit, so add the name after a colon; there are: {', '.join(found)}"
+        )
     return next(iter(found.values()))
 
 

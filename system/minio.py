@@ -79,7 +79,7 @@ class Minio(System):
         def append(self, key: str, element: int) -> None:
             old = self.read(key)
             if not self.replace(key, old, [*(old or ()), element]):
-                raise Fail("another client was faster")
+                raise Fail("another client changed the key first")
 
         def read_list(self, key: str) -> Any:
             return self.read(key) or []

@@ -51,7 +51,10 @@ class MongoDb(System):
             self.command(nodes[0], "replSetInitiate", config)
         states = {member["stateStr"] for member in self.command(nodes[0], "replSetGetStatus")["members"]}
         if states - {"SECONDARY"} != {"PRIMARY"}:
-            raise ConnectionError(f"the members are {', '.join(sorted(states))}")
+            raise ConnectionError(
+                f"the replica set is not ready yet: the members are {', '.join(sorted(states))};"
+                " expected a primary, and otherwise only secondaries"
+            )
 
     def ready(self, node: Node) -> bool:
         """Return whether the node is a working member, or waits to become a member."""

@@ -80,8 +80,8 @@ class Program:
             if found[2] not in values:
                 known = ", ".join(name for name in values if "." not in name)
                 raise PlaceholderError(
-                    f"role {node.role}: {found[0]} has no value; there are {known}, and of addresses .host and"
-                    f" .port. For the text itself, write {{{found[0]}}}"
+                    f"role {node.role}: {found[0]} has no value; the placeholders are {known},"
+                    f" and an address also has .host and .port. For literal braces, write {{{found[0]}}}"
                 )
             return str(values[found[2]])
 
@@ -126,5 +126,5 @@ class Program:
 
 def _split(command: Command) -> list[object]:
     if not isinstance(command, Iterable):
-        raise TypeError(f"Program got the command {command!r}; expected a text, or a list of words")
+        raise TypeError(f"Program got the command {command!r}; expected a string, or a list of words")
     return [*shlex.split(command)] if isinstance(command, str) else [*command]

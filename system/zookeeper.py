@@ -206,7 +206,7 @@ class Zookeeper(System):
                 results = self.wait(transaction.commit_async())
                 if results is not None and not any(isinstance(result, Exception) for result in results):
                     return old
-            raise Fail(f"another client was faster {ATTEMPTS} times")
+            raise Fail(f"another client changed a key first in all {ATTEMPTS} attempts")
 
         def create(self, key: str, value: object, mode: int = PERSISTENT) -> str | None:
             """Create a znode and return its name; None if it exists already."""

@@ -73,7 +73,7 @@ def one(method: str, answer: Any) -> Any:
     if answer is None or type(answer) is int:
         return answer
     if type(answer) is not str and not _is_single(answer):
-        raise wrong_shape(method, answer, "one value; of a row, return row[0]")
+        raise wrong_shape(method, answer, "one value; if you have a row, return row[0]")
     return number(answer)
 
 
@@ -90,7 +90,9 @@ def many(method: str, answer: Any) -> list[Any]:
     if (numbers := _whole_numbers(values)) is not None:
         return numbers
     if not all(map(_is_single, values)):
-        raise wrong_shape(method, values, "a list of values; of rows, return [row[0] for row in rows]")
+        raise wrong_shape(
+            method, values, "a list of values; if you have rows, return [row[0] for row in rows]"
+        )
     return [number(value) for value in values]
 
 

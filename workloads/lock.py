@@ -53,7 +53,7 @@ class Locks(Workload):
         if f == "acquire" and client in self._holders:
             if next(self._waits) % STILL_EVERY == 0:
                 await asyncio.sleep(STILL_S)
-            raise Fail("this client holds the lock")
+            raise Fail("this client already holds the lock")
         if f == "release":
             self._holders.discard(client)
             await client.release()

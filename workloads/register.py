@@ -103,7 +103,7 @@ class Registers(Keyed, Deleting):
             return value
         replaced = await self._cas(client, key, *what)
         if isinstance(replaced, (tuple, list)) and replaced and not replaced[0]:
-            raise wrong_shape("cas", replaced, "True or False; of a row, return row[0]")
+            raise wrong_shape("cas", replaced, "True or False; if you have a row, return row[0]")
         if not replaced:
             raise Fail(NOT_REPLACED)  # for whatever reason: it need not have held another value
         self._note(client, key, what[1])

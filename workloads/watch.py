@@ -136,7 +136,9 @@ class Watches(Workload):
             events = _events(await client.poll())
         except Compacted as refusal:
             if refusal.oldest <= watcher.position:
-                raise Fail(f"position {watcher.position} was refused, but {refusal}") from None
+                raise Fail(
+                    f"position {watcher.position} was refused as compacted, although only {refusal}"
+                ) from None
             watcher.position, watcher.subscribed = refusal.oldest, False
             batches[-1]["compacted"] = refusal.oldest
             return []

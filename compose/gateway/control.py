@@ -105,7 +105,7 @@ class ControlServer:
             if line.strip():
                 client.answers += self._answer(bytes(line))
         elif len(client.asked) > MOST_BYTES:
-            raise OSError("a line without end")
+            raise OSError("the request line is too long")
         if client.answers:
             del client.answers[: client.socket.send(client.answers)]
 

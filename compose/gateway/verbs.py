@@ -106,7 +106,7 @@ def _parsed(line: bytes) -> object:
     try:
         return json.loads(line)
     except (ValueError, RecursionError):
-        raise ValueError("a request is one JSON object a line") from None
+        raise ValueError("the request is not valid JSON; expected one JSON object per line") from None
 
 
 def _object(value: object, what: str) -> dict[str, Any]:

@@ -56,7 +56,9 @@ class Restart:
                 f"restart got {node!r:.60}; expected a node, or one of {', '.join(self._cluster.nodes)}"
             )
         if "kill" not in self._cluster.capabilities:
-            raise TypeError('restart needs the commands of faults["kill"] in a system that runs already')
+            raise TypeError(
+                'restart needs the commands of faults["kill"] in a system that is already running'
+            )
         with contextlib.suppress(RuntimeError):  # this thread has no loop
             if asyncio.get_running_loop() is self._loop:
                 return self._begin(name, kill, while_down)
@@ -92,7 +94,9 @@ class Restart:
 
     def _begin(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> Awaitable[str]:
         if self._limit is None or self._limit.expired():
-            raise TimeoutError("restart works only while the method that got it has time left")
+            raise TimeoutError(
+                "restart was called too late: the method that received it has ended or timed out"
+            )
         self._limit.reschedule(None)
         self._tasks.append(task := asyncio.create_task(self._restart(node, kill, while_down)))
         task.add_done_callback(self._go_on)
@@ -105,7 +109,9 @@ class Restart:
     async def _restart(self, node: str, kill: bool, while_down: Callable[[], object] | None) -> str:
         cluster, force = cast(CanKill, self._cluster), in_force(self._cluster)
         if not await free(cluster, [node]):
-            raise TimeoutError(f"other faults never left {node} alone")
+            raise TimeoutError(
+                f"{node} could not be restarted, because other faults affected it the whole time"
+            )
         force.silence([node], "down")
         self.restarted.append(node)
         try:

@@ -127,9 +127,9 @@ def test_the_dwell_forgets_what_is_old_and_what_an_earlier_shape_held(ask: Asked
 @pytest.mark.parametrize(
     ("line", "words"),
     [
-        (b"hello", "a request is one JSON object a line"),
-        (b"\xff\xfe", "a request is one JSON object a line"),
-        (b"[" * 100_000, "a request is one JSON object a line"),
+        (b"hello", "the request is not valid JSON; expected one JSON object per line"),
+        (b"\xff\xfe", "the request is not valid JSON; expected one JSON object per line"),
+        (b"[" * 100_000, "the request is not valid JSON; expected one JSON object per line"),
         (b"[1]", "expected a request to be a JSON object"),
         (b'{"verb": "melt"}', "unknown verb 'melt'; expected one of status, shape"),
         (b'{"verb": ["status"]}', "unknown verb"),

@@ -94,7 +94,8 @@ def _dialable(text: str) -> str:
     host, _ = settings.split_address(text)
     if host in ("0.0.0.0", "::"):
         raise ValueError(
-            "others cannot dial that; set ADVERTISE_ADDR to the host:port at which they reach this worker"
+            "other nodes cannot connect to a wildcard address;"
+            " set ADVERTISE_ADDR to the host:port at which they reach this worker"
         )
     return text
 

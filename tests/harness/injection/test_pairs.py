@@ -93,7 +93,7 @@ def test_a_schedule_repeats_pairs_and_a_half_alone_is_a_single_fault(tmp_path):
     assert [it.word for it in history.faults()] == ["kill"] and "pairs" not in history.facts["back_to_back"]
     write(steps, tmp_path / "pair.json")
     assert plan_of("none", schedule=str(tmp_path / "pair.json")).back_to_back
-    with pytest.raises(ScheduleError, match="follows is 3, expected such as"):
+    with pytest.raises(ScheduleError, match="follows is 3, expected an object such as"):
         from_json([it | {"follows": 3} for it in to_json(steps)])
 
 
