@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
-from crosswind.harness.scripted.schedule import MOST_POLLS, POLLING_S, Choice
+from crosswind.harness.scripted.schedule import MOST_POLLS, NAMES, POLLING_S, Choice
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Point
@@ -62,10 +62,14 @@ class Order:
         return self.beginning or FIRST
 
     def is_followed_by(self, choices: Sequence[Choice]) -> bool:
+        """Tell whether a trial took these steps, and whether the overtaken function could have gone on."""
+        if not self.actor:
+            return True
         taken = [(it.turn, it.label) for it in choices[: self.at + 1]]
-        return not self.actor or (
-            taken[:-1] == [*self.seen[: self.at]] and bool(taken) and taken[-1][0] == self.actor
-        )
+        if not taken or taken[:-1] != [*self.seen[: self.at]] or taken[-1][0] != self.actor:
+            return False
+        overtaken = {actor for actor, _ in self.seen[self.at : self.at + 1]} & {*NAMES}
+        return overtaken <= {*choices[self.at].ready, *choices[self.at].alike}
 
 
 class Orders:

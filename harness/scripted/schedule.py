@@ -331,7 +331,9 @@ class Schedule:
             self._settle()
             return
         if keeps:
+            waiting = self._waiting
             self._rest([facts["number"]], keep_reply=True)
+            self._await_jobs(waiting)
             has_woken = any(it not in before and it not in self._functions for it in self._able())
             request.is_kept = has_woken and request.state == "answered" and not self._next(actor)
         self._settle([] if (keeps and request.state != "answered") or request.is_kept else [facts["number"]])
@@ -356,6 +358,17 @@ class Schedule:
         for request in self._open.values():
             request.actor = self._name(request.facts["source"])
             self._note_job_poll(request)
+
+    def _await_jobs(self, workers: set[str]) -> None:
+        """Wait for the first request of each of these waiting workers that has just got a job.
+
+        Sleeping threads do not prove that none will come: the worker may pause, or its bytes may be in the kernel.
+        """
+        until_s = time.monotonic() + PATIENCE_S
+        while not self.is_stopped and time.monotonic() < until_s:
+            if not workers - self._waiting - {it.facts["source"] for it in self._open.values()}:
+                return
+            self._rest(wait_s=_LOOK_S)
 
     def _note_job_poll(self, request: Request) -> None:
         self._job_polls.add(request.kind)

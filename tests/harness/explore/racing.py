@@ -55,7 +55,7 @@ for count in itertools.count():
     if kind == "tidies" and count == 2:  # as if a timer had fired
         kv.incr("tidied")
     if job:
-        time.sleep(1 if kind == "dawdles" else 0)
+        time.sleep({"dawdles": 1, "pauses": 0.03}.get(kind, 0))
         kv.set(job + b":mail", kv.get(job) or "nobody")
     else:
         time.sleep(0.02)

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from crosswind.clusters.proxies.exchanges.sql import calls_own_function
-from crosswind.harness.explore.orders import Orders
+from crosswind.harness.explore.orders import Order, Orders
 from crosswind.harness.scripted.schedule import NAMES, Choice, Schedule, Stage, Trace
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order
@@ -218,3 +218,10 @@ def test_a_poll_that_was_cut_off_is_a_gap():
 )
 def test_only_a_function_of_the_user_may_read_and_write(text, is_own):
     assert calls_own_function(text) is is_own
+
+
+@pytest.mark.parametrize(("ready", "is_followed"), [(("A", "worker"), True), (("worker",), False)])
+def test_a_switch_counts_only_if_the_overtaken_function_could_go_on(ready, is_followed):
+    order = Order(1, seen=[("A", "LPUSH"), ("A", "gets the reply to LPUSH")], at=1, actor="worker")
+    choices = [Choice("A", ("A",), "", "LPUSH"), Choice("worker", ready, "", "GET")]
+    assert order.is_followed_by(choices) is is_followed

@@ -145,7 +145,7 @@ def program(*arguments, **options):
 
 
 @pytest.mark.parametrize("is_early", [True, False])
-@pytest.mark.parametrize(("kind", "count"), [("waits", 1), long("waits", 2), ("polls", 1)])
+@pytest.mark.parametrize(("kind", "count"), [("waits", 1), long("waits", 2), ("pauses", 1), ("polls", 1)])
 def test_a_job_that_runs_before_its_data_is_there(servers, kind, count, is_early):
     def scenario(app, key):
         def sign_up():
