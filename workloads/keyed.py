@@ -79,6 +79,10 @@ class Keyed(Workload):
     def read_of(self, key: str) -> tuple[str, Value]:
         return "read", [key, None]
 
+    def key_of(self, write: Value) -> str:
+        """Return a key that the operation `write` changes, given the operation's value."""
+        return str(write[0])
+
     def final_reads(self) -> Sequence[tuple[str, Value]]:
         return [self.read_of(key) for key in self.keys.written]
 

@@ -58,6 +58,9 @@ class Transactions(Keyed):
     def read_of(self, key: str) -> tuple[str, Value]:
         return "txn", [["r", key, None]]
 
+    def key_of(self, write: Value) -> str:
+        return str(next((key for what, key, _ in write if what != "r"), write[0][1]))
+
     async def call(self, client: Any, f: str, value: Value) -> Value:
         done = answered("txn", value, await client.txn([list(micro) for micro in value]), "list")
         return [

@@ -26,7 +26,7 @@ from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Client, Clients, Cluster, Slot
 from crosswind.system.interface import Fail
 from crosswind.workloads.answers import ShapeError
-from crosswind.workloads.workload import Drain, Operation, Origin, Unfinished, Workload
+from crosswind.workloads.workload import Drain, Operation, Origin, Unfinished, Value, Workload
 
 OPEN_TIMEOUT_S = 5.0
 ASK_TWICE = 0.1  # share of a retrying client's commands that are sent again although answered
@@ -50,6 +50,7 @@ class Load:
     loads:   the loads of all workloads. facts: what they have found out for the run
     prefix:  the prefix of its operations' names in the history
     besides: further processes, which work until the event is set
+    last_write: the value of the last write that was acknowledged, or None
     """
 
     def __init__(
@@ -67,6 +68,7 @@ class Load:
         self.facts: RunFacts = first.facts if first else {}
         self.besides: list[Callable[[asyncio.Event], Work]] = []
         self.recovered = False
+        self.last_write: Value = None
         parts, part = len(plan.workloads), len(self.loads)
         self.loads.append(self)
         self.prefix = prefix_of(workload.name) if parts > 1 else ""
@@ -92,6 +94,11 @@ class Load:
     def is_calm(self) -> bool:
         """Tell whether no fault is active."""
         return not self._recorder.faults
+
+    @property
+    def fault_steps(self) -> int:
+        """Return a number that grows whenever a fault is injected or healed."""
+        return self._recorder.fault_steps
 
     @property
     def _threaded(self) -> bool:
@@ -367,7 +374,10 @@ class Load:
             # Cancelled, or a bug in the client: what became of the operation is not known either way.
             record(process, "info", f, value, slot.pinned, error=repr(broken))
             raise
-        return asked, record(process, "ok", f, seen, client.node, None, client.index, flush=flush)
+        answer = record(process, "ok", f, seen, client.node, None, client.index, flush=flush)
+        if operation == workload.write:
+            self.last_write = value
+        return asked, answer
 
     def _new_process(self) -> int:
         return next(self._processes)

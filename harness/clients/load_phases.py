@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterable
+from functools import partial
 from typing import Any
 
 from crosswind.checkers.run_facts import RunFacts
@@ -12,7 +13,7 @@ from crosswind.harness.clients.deletes import decide_deletes
 from crosswind.harness.clients.fill import fill
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.overlap import expect_apart
-from crosswind.harness.clients.rereads import Rereads
+from crosswind.harness.clients.rereads import SPARE_CLIENTS, Rereads
 from crosswind.harness.clients.roll_call import RollCall
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
@@ -69,7 +70,10 @@ class AroundLoad:
         if isinstance(workload := load.workload, Keyed):
             facts = self._of_each[load] if self._is_shared else self._facts
             facts |= await fill(load, workload, call.caller, self._plan.time_limit_s)
-            load.besides.append(Rereads(load, workload, call, self._cluster).run)
+            rereads, served = Rereads(load, workload, call, self._cluster), self._cluster.layout.served
+            load.besides.append(rereads.run)
+            if "pause" in self._plan.needs and len(served) > 1:
+                load.besides += [partial(rereads.at_pauses, node) for node in served] * SPARE_CLIENTS
 
     async def catch_up(self) -> None:
         """Wait, up to a deadline, until every node serves each recovered workload again."""

@@ -1,7 +1,10 @@
-"""Reads some old keys again whenever a node has started anew.
+"""Makes the reads that the load would seldom make at the right moment: after a restart, and at a paused node.
 
 The load never returns to a retired key. Without these reads, what a crash has lost would show only in the final reads,
 many faults later.
+
+A resumed leader believes for a moment that it still leads. A stale read needs a request that began after the failover
+and waits at that node. The load's clients seldom have one, since they are all blocked from the start of the pause.
 """
 
 from __future__ import annotations
@@ -14,6 +17,7 @@ from crosswind.clusters.user.base import Described
 from crosswind.clusters.user.clients.threads import sleep
 from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.roll_call import RollCall
+from crosswind.nemesis.in_force import in_force
 from crosswind.workloads.keyed import Keyed
 
 # The oldest keys are read after every crash, which tells the crash that lost them from those before it.
@@ -21,6 +25,8 @@ OLDEST, NEWEST, DRAWN = 4, 12, 4
 POLL_S = 0.1
 # A node that has started gets so many attempts to serve.
 TRIES = 30
+# So many clients are kept for each node, to read while it is paused.
+SPARE_CLIENTS = 2
 
 
 class Rereads:
@@ -44,6 +50,23 @@ class Rereads:
             elif self._load.is_calm:
                 before = len(written)
             await sleep(POLL_S)
+
+    async def at_pauses(self, node: str, stop: asyncio.Event) -> None:
+        """While a node is paused, ask it for the key that the other nodes have written last.
+
+        A new connection would be served too late. So the client also reads once after each fault, which keeps it open.
+        """
+        load, force = self._load, in_force(self._cluster)
+        before, connected_at = load.last_write, -1
+        async with self._roll_call.caller(node) as caller:
+            while not stop.is_set():
+                write, steps = load.last_write, load.fault_steps
+                if force.silenced.get(node) != "paused":
+                    before = write
+                if write is not before or (write and load.is_calm and steps != connected_at):
+                    await caller.ask(*self._workload.read_of(self._workload.key_of(write)))
+                    connected_at = steps
+                await sleep(POLL_S)
 
     def _sample(self, count: int) -> list[str]:
         """Choose keys to read again from the first `count` written keys: the newest, the oldest, and random ones.

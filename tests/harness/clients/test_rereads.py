@@ -1,0 +1,63 @@
+"""Reads that wait at a paused node show a leader that answers before it learns of the failover."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from crosswind.checkers.history import History
+from crosswind.checkers.linearizability import linearizability
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.clients import rereads
+from crosswind.harness.clients.roll_call import RollCall
+from crosswind.nemesis.in_force import in_force
+from crosswind.workloads import WORKLOADS
+from tests.clusters.user.test_client_threads import Rig
+
+
+class Cluster:
+    pass
+
+
+@pytest.mark.parametrize("is_stale", [True, False])
+def test_a_read_of_the_newest_write_waits_at_the_paused_node(is_stale, monkeypatch):
+    monkeypatch.setattr(rereads, "POLL_S", 0.001)
+    values, copy, asked, resumed = {}, {}, asyncio.Queue(), asyncio.Event()
+    workload, cluster = WORKLOADS["register"](without={"cas"}), Cluster()
+
+    async def write(_, key, value):
+        values[key] = value
+
+    async def read(_, key):
+        asked.put_nowait(key)
+        if in_force(cluster).silenced:
+            await resumed.wait()
+            return (copy if is_stale else values).get(key)
+        return values.get(key)
+
+    async def run():
+        load, stop, (old, new, *_) = rig.load, asyncio.Event(), workload.keys.live
+        reader = rereads.Rereads(load, workload, RollCall(load, "ab", "ab", 1, None), cluster)
+        async with asyncio.timeout(60), asyncio.TaskGroup() as group, load.caller("a") as caller:
+            await caller.ask(*workload.write_of(old, Random(1)))
+            group.create_task(reader.at_pauses("b", stop))
+            assert await asked.get() == old  # it opens the connection
+            copy.update(values)
+            in_force(cluster).silence(["b"], "paused")
+            await caller.ask(*workload.write_of(new, Random(1)))
+            assert await asked.get() == new
+            in_force(cluster).hear(["b"], "paused")
+            resumed.set()
+            stop.set()
+
+    rig = Rig(workload, write=write, read=read)
+    asyncio.run(run())
+    assert [op.node for op in rig.recorder.ops if (op.f, op.type) == ("read", "ok")] == ["b", "b"]
+    assert linearizability(History(rig.recorder.ops)).valid is (Validity.NO if is_stale else Validity.YES)
+
+
+@pytest.mark.parametrize("name", ["register", "append", "txn", "rw-register"])
+def test_each_workload_knows_the_key_of_its_write(name):
+    workload = WORKLOADS[name]()
+    key = workload.keys.live[-1]
+    assert workload.key_of(workload.recorded(workload.write_of(key, Random(1))[1])) == key
