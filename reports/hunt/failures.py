@@ -28,6 +28,8 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
         shown_ns = finding.loss.end_ns
     if workload == "append" and _is_gone(measured, anomaly):
         anomaly = replace(anomaly, kind="lost-append")
+    if workload == "register" and _is_revived(run, measured, anomaly):
+        anomaly = replace(anomaly, kind="revived-key")
     anomaly = replace(anomaly, message=words.visible(anomaly.message))  # a crash's words enter the name
     before = {fault.step: fault.nemesis for fault in run.history.faults() if fault.inject_ns <= shown_ns}
     return Failure(
@@ -72,6 +74,23 @@ def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
         if call.invoke.f == "read" and call.invoke.time_ns >= stale.invoke.time_ns:
             missing -= _elements(call) if call.invoke.value[0] == stale.invoke.value[0] else set()
     return bool(missing)
+
+
+def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
+    """Return whether a read found a deleted key after a restart, or at a node whose last read still found it.
+
+    Otherwise the node may only have been late.
+    """
+    calls = sorted(calls_named(measured, anomaly), key=lambda call: call.invoke.time_ns)
+    stale = calls[-1].completion if [call.invoke.f for call in calls[-2:]] == ["delete", "read"] else None
+    if stale is None or stale.type != "ok" or stale.value[1] is None:
+        return False
+    restarts = (it for it in run.history.faults() if it.does.restarts and it.inject_ns <= stale.time_ns)
+    if any(calls[-2].invoke.time_ns <= (it.healed_ns or math.inf) for it in restarts):
+        return True
+    reads = (it.completion for it in reversed(measured.calls) if it.invoke.f == "read" and it.type == "ok")
+    values = (it.value for it in reads if it and (it.value[0], it.node) == (stale.value[0], stale.node))
+    return bool(next(values, None) == stale.value)
 
 
 def _elements(call: Call) -> set[str]:

@@ -18,6 +18,7 @@ NO_FAULT = "none"
 _KINDS = {
     "lost-write": "lost lost-append lost-cas lost-element incompatible-reads reads-diverge",
     "not-linearizable": "stale-read reads-go-back two-values-at-once impossible-cas real-time-order",
+    "revived": "revived-element revived-key",
     "no-recovery": "node-stuck",
 }
 _SYMPTOMS = {kind: symptom for symptom, kinds in _KINDS.items() for kind in kinds.split()}
