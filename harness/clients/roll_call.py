@@ -24,7 +24,7 @@ from crosswind.workloads.workload import Drain, Operation, Value
 FIRST_TRIES = 4
 PAUSE_S = 0.25
 DRAIN_TIMES = 4  # a drain may take so many times catch_up_s
-READS_A_CLIENT = 200  # more final reads than these are shared among several clients
+READS_A_CLIENT = 5  # more final reads than these are shared among several clients
 
 # How a node answered: the completion's type and the first words of its error.
 Manner = tuple[str, ...]
