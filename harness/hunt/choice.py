@@ -106,6 +106,7 @@ class Chooser:
         self._running: list[Mix] = []
         self._led = Counter[tuple[str, int]]()  # deep runs by their first fault and their nodes
         self._runs = Counter[tuple[str, int]]()  # by their sort, as in SHARES, and their nodes
+        self._deep_finds = 0
         self._pair_chooser = PairChooser(space)
         self._has_calibrated = False  # a broad run has ended, and shown how long turns take
         self._uses = Counter[str]()  # runs by each workload, fault and shape
@@ -114,6 +115,7 @@ class Chooser:
         self._in_vain = Counter[str]()
         self._spoiled = Counter[str]()  # runs without a verdict in a row, by each workload and fault
         self._tried: set[str] = set()
+        self._halves: set[str] = set()  # the faults that have had an effect within a pair
         self._retried: set[tuple[str, int]] = set()
         self._turns_s: dict[int, list[float]] = defaultdict(list)  # by the number of nodes
         self._overheads_s: list[float] = []
@@ -147,6 +149,7 @@ class Chooser:
         if outcome.is_judged or failure:
             # A half of a pair hits only one node, so it does not replace a turn of its own.
             faults = () if mix.turns else outcome.faults_tried
+            self._halves.update(outcome.faults_tried if mix.turns else ())
             self._tried.update(mix.workloads, faults, mix.shapes if outcome.is_judged else ())
         if outcome.ending == "excluded" and len(_singles(mix)) == 1:  # the known finding would only come back
             self._tried.update(mix.nemeses)
@@ -175,9 +178,13 @@ class Chooser:
         parts = (*mix.workloads, *(_singles(mix) or [ALL_PAIRS]))
         self._pair_chooser.learn(outcome)
         self._has_calibrated |= _sort(mix) == "broad"
+        self._deep_finds += outcome.ending == "no" and _sort(mix) == "deep" and mix.nemeses != CALM
         had_no_effect = outcome.ending == "vacuous" and not outcome.faults
         if not outcome.stall_s and not mix.turns:
-            self._in_vain.update({*map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ()))})
+            in_vain = {*map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ()))}
+            # One crash point that never came says nothing against the others.
+            has_points = any(_family(it) == CRASH_POINT for it in (*self._tried, *outcome.faults_tried))
+            self._in_vain.update(in_vain - {CRASH_POINT} if has_points else in_vain)
         if outcome.ending in ("vacuous", "unknown") and not outcome.doubted:
             self._spoiled.update(parts)
         elif outcome.is_judged:
@@ -247,11 +254,12 @@ class Chooser:
     def _sorts(self, possible: Sequence[tuple[str, int]], most_s: float) -> list[str]:
         """Return the types of run ("broad", "pairs", "deep") that may start next, the most urgent first.
 
-        While some faults are untried, broad runs and runs of pairs alternate. One deep run goes in parallel with
-        every two of those runs.
+        While some faults are untried, broad runs and runs of pairs alternate. Deep runs go in parallel with them.
         """
         begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
         begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
+        # Runs without faults are short, and a deep run that has found something earns another.
+        begun["deep"] = sum(n for (fault, _), n in self._led.items() if fault != NO_FAULT) - self._deep_finds
         due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
         if self._owed_alone(possible):
             return ["deep"]
@@ -264,13 +272,23 @@ class Chooser:
             sorts = sorted(shares, key=lambda sort: begun[sort] / shares[sort])
             return ["broad", *sorts] if self._keys_are_due(most_s) else sorts
         running = Counter(_sort(it) for it in self._running if it.nemeses != CALM)
-        if running.total() - running["deep"] > 2 * running["deep"]:
+        if self._is_last_call(possible, most_s) and begun["pairs"]:
+            return ["broad", "deep"]
+        has_share = begun["deep"] * sum(SHARES.values()) < SHARES["deep"] * sum(begun.values())
+        if has_share and running.total() - running["deep"] > 2 * running["deep"]:
             return ["deep"]
         # A named fault that is never tried costs the hunt its pass.
         is_free = self._has_calibrated and not any(map(self._space.is_asked, due))
         # The faults of a spoiled run join no pair until smaller runs have cleared them.
         most = 1 if any(self._spoiled[it] for it in due) else begun["broad"]
         return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
+
+    def _is_last_call(self, possible: Sequence[tuple[str, int]], most_s: float) -> bool:
+        """Return whether the hunt can still reach every kind of fault, but only if broad runs get all of its time."""
+        due = {fault: nodes for fault, nodes in reversed(self._mixable(possible)) if self._is_due(fault)}
+        needed_s = sum(self._cost_s(*it) for it in due.items() if it[0] not in self._halves)
+        left_s = most_s * (1 + len(self._running))
+        return left_s / LOAD_PER_OVERHEAD < needed_s <= left_s
 
     def _owed(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
         """Return (fault, node count) for each fault that the user named and that still has to be tried."""
@@ -361,7 +379,8 @@ class Chooser:
         """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
         mixable = self._mixable(possible)
         due = [nodes for fault, nodes in mixable if self._is_due(fault)]
-        if self._keys_are_due(most_s) and most_s < (1 - KEYS_WAIT) * self._space.options.time_s:
+        has_waited = most_s < (1 - KEYS_WAIT) * self._space.options.time_s
+        if self._keys_are_due(most_s) and has_waited and not self._is_last_call(possible, most_s):
             tried = [it for it in mixable if not self._is_due(it[0])]
             mixable, due = (tried, []) if tried else (mixable, due)
         if not mixable:
@@ -374,7 +393,7 @@ class Chooser:
         dear = [it for it in (*dear[start:], *dear[:start]) if self._is_due(it)]
         favoured = dear[:1] if self._has_calibrated or not self._runs["broad", nodes] else []
 
-        def score(fault: str) -> tuple[bool, bool, int, bool, float]:
+        def score(fault: str) -> tuple[bool, bool, int, bool, bool, float]:
             """Return a partly random sort key that decides how early a fault is chosen.
 
             The fault's weight matters most in the first runs. Later, the seed has more influence on the order.
@@ -388,6 +407,7 @@ class Chooser:
                 is_due and self._space.is_asked(fault),
                 is_due,
                 -self._spoiled[fault],
+                is_due and fault not in self._halves,
                 fault in favoured,
                 drawn,
             )

@@ -121,9 +121,10 @@ def test_a_doubted_failure_that_had_no_time_to_run_again_prevents_a_pass():
 
 def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
     machine = Machine()
-    summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 100)
+    summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 120)
     assert summary.conclusion[0] == "yes" and summary.warnings == [DISTURBED]
-    assert max(machine.counts[50:]) == 1
+    repeated_s = min(it.at_s - it.took_s for it in summary.outcomes if it.attempt.rechecks)
+    assert max(machine.counts[round(repeated_s / TICK_S) :]) == 1
 
 
 @pytest.mark.parametrize(
