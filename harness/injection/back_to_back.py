@@ -262,7 +262,7 @@ class BackToBack(Injector):
                 hit = sorted(begun.nodes, key=lambda it: it != node)
                 follow = partial(self._follow, one.inject, hit, two, follows, approach_s)
                 if follows.when == DURING:
-                    await self._is_done_or_hindered(group.create_task(follow()))
+                    await self._is_done_or_hindered(one.inject, group.create_task(follow()))
             if follows.when != DURING:
                 await follow()
 
@@ -301,12 +301,13 @@ class BackToBack(Injector):
         ):  # its node is to work under the first half too
             await asyncio.gather(self._serves(self._failover_s + SLACK_S), asyncio.sleep(SLACK_S))
 
-    async def _is_done_or_hindered(self, second: asyncio.Task[None]) -> None:
+    async def _is_done_or_hindered(self, first: Step, second: asyncio.Task[None]) -> None:
         """Wait until the second fault of a pair has ended, or until the first fault seems to block it.
 
         For example, a node that restarts during a partition may never become ready. That is not the node's failure.
         """
-        heal_s = self._failover_s + SLACK_S if self._away else 2 * self._patience_s
+        may_block = self._away or "throttle" in self._nemesis(first.nemesis).needs
+        heal_s = self._failover_s + SLACK_S if may_block else 2 * self._patience_s
         limits_s = {"inject": self._patience_s, "heal": heal_s}
 
         def is_hindered() -> bool:
