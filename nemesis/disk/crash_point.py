@@ -11,6 +11,7 @@ nodes restart when that majority has served clients, or after a timeout.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from random import Random
@@ -101,9 +102,10 @@ class CrashPoint(BaseNemesis):
         If the step names a crash point, use only the step's phase.
         """
         rng = Random(step.options["pick"])
-        while True:
+        for number in itertools.count():
             phase = step.options["phase"] if step.options["point"] else _chooser(cluster).phase()
-            drawn = {"phase": phase, "torn": rng.random() < TORN, "pick": draw_pick(rng)}
+            # A torn record may keep a node from starting, which would hide a plain loss. So the first is not torn.
+            drawn = {"phase": phase, "torn": rng.random() < TORN and number > 0, "pick": draw_pick(rng)}
             target = "all" if rng.random() < TOGETHER else "one"
             yield replace(step, target=target, options={**step.options, **drawn})
 
