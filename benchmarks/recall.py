@@ -1,4 +1,4 @@
-"""Measures how much `crosswind hunt` tries in three minutes, and how soon it finds known bugs, beside an earlier hunt.
+"""Measures how much `crosswind hunt` tries in three minutes, and how soon it finds known bugs, beside a release.
 
 make bench-recall                                        # everything: some hours
 make bench-recall BENCH="breadth --side now"             # only the three minutes on etcd, with today's hunt
@@ -31,13 +31,14 @@ from benchmarks.recall_bugs import BUGS, OPT_IN, VERSIONS, Alarm, InstallError, 
 from benchmarks.recall_table import BEFORE, BREADTH, NOW, SIDES, Search, table
 from crosswind.checkers.cli import duration_s
 from crosswind.harness.hunt.space import Space
+from crosswind.nemesis.pairs import Pair
 from crosswind.reports.hunt import units
 from crosswind.reports.hunt.journal import HUNTS, Options, Outcome, read
 from crosswind.reports.stored.record import LATEST, RecordError
 
 ROOT = Path(__file__).parents[1]
 BUILD = ROOT / "build" / "recall"
-BASELINE = "0d0e308"
+BASELINE = "48d5406"
 BREADTH_VERSION, BREADTH_TIME = "etcd-3.4.23", "3m"
 # The hunt is tuned only with seeds below 100.
 SEEDS = (101, 102, 103)
@@ -112,7 +113,8 @@ def search(part: str, side: str, seed: int, env: Mapping[str, str], folder: Path
         len({case for it in judged for case in units.cases_tried(it)[unit]})
         for unit in (units.FAULTS, units.WORKLOADS)
     )
-    counts = sum(it.faults for it in judged), kinds, workloads, sum(it.operations for it in judged)
+    pairs = len({pair[:2] for it in judged for pair in filter(None, map(Pair.parse, it.pairs))})
+    counts = sum(it.faults for it in judged), kinds, workloads, sum(it.operations for it in judged), pairs
     return Search(
         part, side, seed, time.monotonic() - began_s, len(runs), load, alarms_of(runs, directory), *counts
     )

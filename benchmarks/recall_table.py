@@ -19,7 +19,7 @@ NOT_RUN = "–"
 class Search(Struct):
     """The result of one hunt. part: BREADTH or a version. load: the machine's mean load average
 
-    faults, kinds, workloads, operations: of the runs that passed or failed
+    faults, kinds, workloads, operations, pairs: of the runs that passed or failed
     """
 
     part: str
@@ -33,6 +33,7 @@ class Search(Struct):
     kinds: int = 0
     workloads: int = 0
     operations: int = 0
+    pairs: int = 0
 
     def found_s(self, bug: Bug) -> float:
         return min((alarm.at_s for alarm in self.alarms if bug.fits(alarm)), default=math.inf)
@@ -58,6 +59,7 @@ def table(searches: Sequence[Search], seeds: Sequence[int], baseline: str, offer
         ["**three minutes on etcd 3.4.23**", "", ""],
         row("faults with proof", BREADTH, lambda it: str(it.faults)),
         row(f"kinds of fault{f', of {offered[0]}' * bool(offered[0])}", BREADTH, lambda it: str(it.kinds)),
+        row("ordered pairs of faults", BREADTH, lambda it: str(it.pairs)),
         row(f"workloads{f', of {offered[1]}' * bool(offered[1])}", BREADTH, lambda it: str(it.workloads)),
         row("operations that succeed", BREADTH, lambda it: f"{it.operations:,}"),
         ["**seconds to a find**", "", ""],
@@ -74,7 +76,7 @@ def table(searches: Sequence[Search], seeds: Sequence[int], baseline: str, offer
     if pairs := [times_s for bug, *times_s in both if bug in findable]:
         medians_s = [statistics.median(times_s) for times_s in zip(*pairs, strict=True)]
         told = ["not found" if math.isinf(it) else f"{it:.0f}" for it in medians_s]
-        rows.append([f"median of {len(pairs)} pairs", *told])
+        rows.append([f"median of {len(pairs)} hunts for a bug", *told])
     kept = {bug for bug, _, now_s in both if now_s < math.inf}
     missing = [
         f"{part} {side} ({', '.join(lacking)})"

@@ -54,7 +54,7 @@ def test_the_table_tells_lost_bugs_alarms_in_fixed_versions_and_what_is_missing(
     said = table(searches, [1, 2], "then", (0, 0))
     for told in (
         "(etcd-3.4.16) | 42 / – | > 300 / – |",
-        "| median of 2 pairs | 25 | not found |",
+        "| median of 2 hunts for a bug | 25 | not found |",
         "Found only by the earlier hunt: etcd 14370",
         "its log in etcd-3.4.23 (now, 1)",
         "breadth now (1, 2)",
