@@ -330,7 +330,7 @@ def test_a_long_cycle_is_shown_in_part() -> None:
             "list-append",
             'op 1: micro-operation "w"; list-append supports only "r" and "append"',
         ),
-        (None, [["append", "x", 1]], "rw-register", 'op 1: micro-operation "append"; rw-register knows'),
+        (None, [["append", "x", 1]], "rw-register", 'op 1: micro-operation "append"; rw-register supports'),
         (None, [["r", "x", 1]], "list-append", "op 1: read 1; expected the list's elements, or nil"),
         (None, [["r"]], "list-append", 'op 1: micro-operation ["r"]; expected'),
         (

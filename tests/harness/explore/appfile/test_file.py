@@ -50,7 +50,7 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
         (
             GOOD.replace("serve", "DB=postgres://me:hunter22@localhost/dev serve"),
             "",
-            "api.run: its postgres address",
+            "api.run: the postgres address",
         ),
         (GOOD.replace("$URL", "localhost:18000"), "", "commands.pay: localhost:18000 is not the copy"),
         (GOOD, "-- curl 127.0.0.1:18000", "the command after --: 127.0.0.1:18000 is not the copy"),
