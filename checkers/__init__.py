@@ -34,7 +34,7 @@ Checker = Callable[[History], Verdict]
 
 
 class _Entry(NamedTuple):
-    """A registered checker, and the kinds of run that it applies to. Its verdicts carry `name`.
+    """A registered checker, and the kinds of run that it applies to. `name` appears in its verdicts.
 
     of:         "orchestrator" if it needs event logs or log indices; "simulator" if it also needs a simulated cluster;
                 "others" if it is only for systems without event logs, where the more precise checkers cannot run

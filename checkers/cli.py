@@ -64,7 +64,7 @@ class Parser(argparse.ArgumentParser):
         return super().parse_known_args(args, namespace)
 
     def _get_option_tuples(self, option_string: str) -> Any:
-        """Return the options that an abbreviation fits. Two spellings of one option are not ambiguous."""
+        """Return the options that match an abbreviation. Aliases of the same option count as one match."""
         return [*{found[0]: found for found in super()._get_option_tuples(option_string)}.values()]
 
 
@@ -82,7 +82,7 @@ class Judged:
 
     operations: the number of invocations by clients
     verdict:    None if the input was bad
-    reason:     why the input was bad, or, if there is also a verdict, the message that the memory limit was reached
+    reason:     why the input was bad. If there is a verdict, this says instead that the memory limit was reached
     """
 
     path: Path
@@ -124,7 +124,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options of `run`, and after them a list of the models."""
+    """Add the command-line options that `run` needs to the parser, followed by a list of the models for the help."""
     from crosswind.checkers.formats.reading import FORMATS
     from crosswind.checkers.judging import JUDGES
 
@@ -213,8 +213,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace, show: Callable[[Judged], None] = lambda judged: None) -> int:
-    """Judge every file, print a line for each, and return the exit code. show: called with each result.
-    Raises OptionError."""
+    """Judge every file, print a line for each, and return the exit code. Raises OptionError.
+
+    show: a callback that receives the result for each file
+    """
     prepare(options)
     model = _model(options.model)
     asked = judge_options(model, options)
@@ -243,7 +245,7 @@ def prepare(options: argparse.Namespace) -> None:
 
 
 def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, Any]:
-    """Return the given options as arguments of `judging.judge`. Raises OptionError if the model refuses one."""
+    """Convert command-line options to arguments for `judging.judge`. Raises OptionError if the model rejects one."""
     from crosswind.checkers.judging import OPTIONS, judge_of, refused_options
 
     asked = {name: getattr(options, name) for name in OPTIONS}
@@ -260,7 +262,7 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
 
 
 def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
-    """Return the verdict with a warning for each search option that was given although the model does not search."""
+    """Return the verdict with a warning added for each search option that was given to a checker without a search."""
     from crosswind.checkers.classics import CLASSICS
 
     given = {"--time-limit/--budget": options.budget, "--certificate": options.certificate or None}
@@ -280,7 +282,7 @@ def exit_code(verdicts: Sequence[Verdict]) -> int:
 
 
 def worst_code(codes: Collection[int]) -> int:
-    """Return the exit code of several files."""
+    """Return the most severe of the given exit codes."""
     return next(code for code in _WORST_FIRST if code in codes)
 
 
@@ -406,7 +408,7 @@ def _call_in_words(call: Call) -> str:
 
 
 def _as_json(judged: Judged, *, certificate: bool) -> dict[str, Any]:
-    """Return what --format json prints of one file."""
+    """Return the JSON object that `--format json` prints for one file."""
     said: dict[str, Any] = {
         "path": str(judged.path),
         "valid": judged.word,
@@ -438,7 +440,7 @@ def printable(text: str) -> str:
 
 
 def duration_s(text: str) -> float:
-    """Parse the duration of any flag; a bare number means seconds. Raises argparse.ArgumentTypeError."""
+    """Parse a duration such as "500ms" into seconds. The default unit is seconds. Raises ArgumentTypeError."""
     number = text.rstrip("msh")
     with suppress(ValueError, KeyError):
         if 0 <= float(number) <= 1e9:

@@ -52,16 +52,16 @@ class Declared(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FaultWindow:
-    """A fault as the nemesis recorded it. Times are the run's clock.
+    """A fault as the nemesis recorded it. Times are measured on the run's clock.
 
     step:        the schedule step's number
-    nemesis:     its name, such as "partition"
+    nemesis:     the fault's name, such as "partition"
     target:      the planned target, such as "isolate-leader"
     nodes:       the affected nodes
     inject_ns:   when the injection started; injected_ns: when it was complete
-    heal_ns:     when the heal started; healed_ns: when it was complete; None: never, or it failed
-    took_effect: whether there is proof that the fault took effect. The heal's proof replaces the injection's
-    evidence:    that proof, as JSON values; summary: in one line
+    heal_ns:     when the heal started; healed_ns: when it was complete; None if the heal never ran or failed
+    took_effect: whether there is proof that the fault took effect. Proof from the heal replaces earlier proof
+    evidence:    that proof, as JSON values; summary: the same proof as one line of text
     """
 
     step: int
@@ -135,7 +135,7 @@ class History:
         return iter(self._faults)
 
     def column(self, name: str) -> Iterable[Any]:
-        """Return one field of every operation. Of a Table, that is much faster than a loop over `ops`."""
+        """Return the field `name` of every operation. If `ops` is a Table, this is much faster than a loop over it."""
         return self.ops.column(name) if isinstance(self.ops, Table) else map(attrgetter(name), self.ops)
 
     def where(self, name: str, wanted: Callable[[Any], object]) -> Iterator[Op]:
@@ -148,7 +148,7 @@ class History:
         return map(self.ops.__getitem__, rows if found else ())
 
     def distinct(self, name: str) -> set[Any]:
-        """Return the values that a field has."""
+        """Return the set of distinct values of the field `name` in all operations."""
         return self.ops.distinct(name) if isinstance(self.ops, Table) else {*self.column(name)}
 
     def unpacked(self) -> History:
@@ -169,7 +169,7 @@ class History:
 
     @cached_property
     def nemesis_ops(self) -> list[Op]:
-        """Return the nemesis' operations, without loading those of a long run (online/stored.py)."""
+        """Return the nemesis' operations. For a long run (online/stored.py), this avoids loading all operations."""
         known = getattr(self.ops, "of_nemesis", None)
         return [*(self.where("process", lambda process: process == NEMESIS) if known is None else known)]
 
@@ -184,7 +184,7 @@ def order(op: Op) -> tuple[int, bool, int]:
 
 
 def in_order(ops: Iterable[Op]) -> list[Op]:
-    """Return the operations in a history's order."""
+    """Return the operations sorted by time, using the sort key `order`."""
     return sorted(ops, key=order)
 
 

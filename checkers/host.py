@@ -1,4 +1,4 @@
-"""Checks time limits while allowing for delays that the host running the test caused itself."""
+"""Checks time limits, and allows extra time for delays caused by the host that runs the test."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ def judge(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int, bound_ns: 
     """Return whether a wait from start_ns to end_ns met the time limit `bound_ns`.
 
     end_ns is when the awaited event happened, or a time at which it still had not happened.
-    The limit is extended by the host's lag during the wait, but at most doubled. If the wait exceeds that too, the
-    result is LATE, or HOST_TOO_SLOW if the lag alone was longer than the limit.
+    The limit is extended by the host's lag during the wait, but at most doubled. If the wait exceeds the extended
+    limit, the result is LATE. It is HOST_TOO_SLOW instead if the lag alone was longer than the original limit.
     """
     took_ns = end_ns - start_ns
     if took_ns <= bound_ns:

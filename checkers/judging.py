@@ -1,4 +1,4 @@
-"""Judge anybody's history: one function, and the names of what it can judge.
+"""Provides `judge`, which checks a history from any source, and the names of the models that it supports.
 
     from crosswind.checkers.formats.reading import read_history
     from crosswind.checkers.judging import judge
@@ -6,9 +6,9 @@
     verdict = judge(read_history("history.edn"), "cas-register", budget_s=10)
     verdict.valid  # Validity.YES, NO, UNKNOWN or VACUOUS
 
-docs/judging.md describes the rest of a verdict.
+docs/judging.md describes the other fields of a verdict.
 
-An object of your own is a `Model`: an initial state, and a step from a state and an operation to the next.
+To check your own data type, define a `Model`: an initial state, and a step function that returns the next state.
 
     from crosswind.checkers.linear.operations import IMPOSSIBLE, Model, Operation
 
@@ -72,7 +72,7 @@ from crosswind.checkers.words import count, listed, shown
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The limits and options for one call of a Judge. It has only options that this Judge supports."""
+    """The limits and options for one call of a Judge. It contains only options that the Judge supports."""
 
     limits: Limits
     options: dict[str, Any] = field(default_factory=dict)
@@ -85,8 +85,8 @@ class Judge:
     judge:    the function that checks a history; raises HistoryError for a history of another kind
     options:  the names in OPTIONS that it supports
     commands: the operations whose value is an argument, which some clients record in the completion only
-    observes: returns whether a call's result could have revealed a violation
-    takes_tables: whether it works on the columns of a Table; other judges get a list of operations
+    observes: a function that returns whether a call's result could have revealed a violation
+    takes_tables: whether the checker works on the columns of a Table; if not, it gets a list of operations
     returns:  maps an operation's name to the function that interprets the result of a client's method
     needs_values: whether the verdict is vacuous if the history has no arguments and no results
     """
@@ -180,7 +180,7 @@ def judge(
 
 
 def judge_of(model: str | Model) -> Judge:
-    """Return the judge of this name, or of a Model of your own. Raises HistoryError."""
+    """Return the Judge for a model name or a user-defined Model. Raises HistoryError for an unknown name."""
     if isinstance(model, Model):
         return _of_objects(model)
     if model not in JUDGES:
@@ -268,7 +268,10 @@ _MOST_TRIED = 100
 
 
 def _is_wrong_with_any(judged: Judge, history: History, crashed: Sequence[Call], request: Request) -> bool:
-    """Return whether the verdict is no for all possible arguments of the crashed calls; False if too many to try."""
+    """Return whether the verdict is NO whatever arguments the crashed calls had.
+
+    Return False if there are too many combinations of arguments to try.
+    """
     seen = {identity(value): value for call in history.calls() for value in _parts(call.completion)}
     values = [*seen.values(), "a value that was never seen"]
     if judged.name not in _OF_VALUES or len(values) ** len(crashed) > _MOST_TRIED:
@@ -483,7 +486,7 @@ _FEW_WARNINGS = 5
 
 
 def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
-    """Combine the verdicts on independent objects. Vacuous ones count only if all of them are vacuous."""
+    """Combine the verdicts on independent objects. The result is vacuous only if every verdict is vacuous."""
     found = [(key, verdict) for key, verdict in verdicts if verdict.valid is not Validity.VACUOUS]
     valid = worst(verdict for _, verdict in found) if found else Validity.VACUOUS
     deciding = [(key, verdict) for key, verdict in verdicts if verdict.valid is valid]
@@ -507,7 +510,7 @@ def _together(name: str, verdicts: list[tuple[Any, Verdict]]) -> Verdict:
 
 
 def _of_classic(classic: Classic) -> Judge:
-    """Wrap a classic checker as a Judge. `observes` is always true, since the checker detects vacuity itself."""
+    """Wrap a classic checker as a Judge. `observes` is always true, since the checker detects vacuous runs itself."""
     return Judge(
         classic.name,
         classic.summary,

@@ -25,8 +25,8 @@ class Classic:
 
     judge:    (history, **options) -> Verdict; raises HistoryError for a history of another workload
     commands: the operations whose value is an argument, which some clients record in the completion only
-    answers:  all other operations; if empty, the checker goes by the values and ignores the names
-    options:  the names in judging.OPTIONS that it accepts; all have a default
+    answers:  all other operations; if empty, the checker ignores the operations' names and uses only their values
+    options:  the options from judging.OPTIONS that the checker accepts; each has a default
     returns:  maps each operation that has a result to a function that interprets the result of a client's method
     others:   the function that interprets the result of any other operation
     """

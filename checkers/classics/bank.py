@@ -1,8 +1,8 @@
-"""Banks: transfers move money between accounts, so every read of all balances has the same sum.
+"""Checks a bank: transfers move money between accounts, so every read of all balances must have the same sum.
 
-After Jepsen's bank test. A read returns an object from account to balance, or a list of balances, whose
-accounts are numbered from 0; the value of a transfer names `from` and `to`. A read may lack an account, since
-some systems drop empty ones: then only its sum is judged.
+This follows Jepsen's bank test. A read returns a mapping from account to balance, or a list of balances for the
+accounts 0, 1, 2 and so on. The value of a transfer has the fields `from` and `to`. A read may lack an account, since
+some systems drop empty accounts. In that case only the sum is checked.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ class _Read:
 class _Books:
     """The total and the accounts that every read must show.
 
-    source: the read that the total was learned from; None if the total was given, or no read is complete
+    source: the read that determined the total; None if the total was given, or if no read is complete
     """
 
     total: Sum | None
@@ -119,7 +119,7 @@ class _Books:
 
 
 def _balances(value: Any) -> dict[Any, Any] | None:
-    """Return the balance of each account; None if the value has none."""
+    """Convert the value of a read to a dict from account to balance. Return None if it is neither a list nor a dict."""
     return dict(enumerate(value)) if is_list(value) else value if isinstance(value, dict) else None
 
 

@@ -13,14 +13,14 @@ _BITS = 4096
 
 
 def acknowledged(calls: Iterable[Call], f: str) -> Iterator[tuple[Op, Op]]:
-    """Yield invocation and completion of the calls that certainly happened."""
+    """Yield (invocation, completion) for each successful call of the function `f`."""
     for call in calls:
         if call.invoke.f == f and call.completion is not None and call.type == "ok":
             yield call.invoke, call.completion
 
 
 def attempted(calls: Iterable[Call], f: str) -> Iterator[tuple[Op, Op | None]]:
-    """Yield the invocation of the calls that may have happened, and the completion of those that did."""
+    """Yield (invocation, completion) for each call of `f` that did not fail. A crashed call has completion None."""
     for call in calls:
         if call.invoke.f == f and call.type != "fail":
             yield call.invoke, call.completion if call.type == "ok" else None
@@ -31,7 +31,7 @@ def precedes(one: Op, other: Op) -> bool:
 
 
 def is_recorded(history: History, read: Op) -> bool:
-    """Return whether the history has the answer of a read: some recorders write nil instead."""
+    """Return whether the history contains the result of a read. Some clients record nil instead of the result."""
     return read.value is not None or history.facts.get("nil_reads") != "unrecorded"
 
 
@@ -54,8 +54,10 @@ def failure(refused: Op) -> str:
 
 
 def identity(value: Any) -> Hashable:
-    """Return a key that is equal exactly for equal JSON values: 1, 1.0 and true are different, and so are
-    lists in another order. Raises HistoryError for a value that cannot be compared."""
+    """Return a hashable key for a JSON value. Raises HistoryError if the value cannot be compared.
+
+    Only equal values have equal keys. 1, 1.0 and true are all different, and the order of a list matters.
+    """
     if type(value) is int or type(value) is str:
         return value
     try:
@@ -82,7 +84,7 @@ def elements(op: Op) -> list[Any]:
 
 
 def number(op: Op, value: Any) -> int | float:
-    """Return the value if it is a number that can be added up. Raises HistoryError."""
+    """Return `value` if it is a finite number that is not too large. Raises HistoryError otherwise."""
     whole = type(value) is int and value.bit_length() <= _BITS
     # This excludes infinities and nan.
     if whole or (type(value) is float and abs(value) < float("inf")):

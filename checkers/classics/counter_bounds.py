@@ -1,8 +1,8 @@
-"""Counters: each read is between the smallest and the largest possible sum.
+"""Checks that each read of a counter is between the smallest and the largest possible sum.
 
-After Jepsen's counter. A read must have counted every addition that completed before it started, and may have
-counted any that started before it completed. Each read is judged alone; the model counter also compares reads
-with each other.
+This follows Jepsen's counter. A read must include every addition that completed before the read started. It may
+include any addition that started before the read completed. Each read is checked separately, whereas the model
+`counter` also compares reads with each other.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _FEW = 8
 def counter_bounds(history: History) -> Verdict:
     """Judge whether each read is within its bounds.
 
-    Raises HistoryError for an add or a read of anything but a whole number.
+    Raises HistoryError if the value of an add or a read is not an integer.
     """
     calls = list(history.calls())
     reads = _bounded_reads(history, calls)

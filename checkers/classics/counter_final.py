@@ -25,7 +25,7 @@ _BITS, _SUMS = 1 << 28, 1 << 20
 
 
 def counter_final(history: History) -> Verdict:
-    """Judge the final reads. Raises HistoryError for an add or a final read of anything but a whole number."""
+    """Check the counter's final reads. Raises HistoryError if an add or a final read has a non-integer value."""
     calls = list(history.calls())
     adds = [
         (call, amount_of(call.invoke)) for call in calls if call.invoke.f != "read" and call.type != "fail"
@@ -89,7 +89,7 @@ def _final_reads(history: History, calls: Sequence[Call], last_change: Op | None
 
 
 def _explained(value: int, read: Op, done: Op, adds: Sequence[tuple[Call, int]]) -> tuple[bool | None, str]:
-    """Return whether the read can have returned `value`, and a description of the expected sum.
+    """Return a pair: whether `value` is a possible result of the read, and a description of the expected sum.
 
     The first item is None if there are too many possible sums to try.
     """

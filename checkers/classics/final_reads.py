@@ -1,6 +1,6 @@
-"""Final reads: those made after the system had time to catch up, so that none of them may be stale.
+"""Helpers for final reads. These reads run after the system has had time to catch up, so they must not be stale.
 
-facts["final_reads"]["ops"] has the indices of their invocations: from the harness, or from a file's `:final?`.
+facts["final_reads"]["ops"] lists the indices of their invocations. The harness or a file's `:final?` marks supply it.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from crosswind.checkers.words import asker, count
 
 
 def marked(history: History) -> frozenset[int]:
-    """Return the indices of the final reads' invocations; none if the history does not mark them."""
+    """Return the indices of the final reads' invocations, or an empty set if the history marks no final reads."""
     return frozenset(history.facts.get("final_reads", {}).get("ops", ()))
 
 
@@ -21,7 +21,7 @@ def named_with_node(read: Op, done: Op) -> str:
 
 
 def unanswered(history: History) -> tuple[str, ...]:
-    """Return a warning if a node, or else a process, got no answer to any of its final reads."""
+    """Return a warning if no final read at some node succeeded. Reads that name no node are grouped by process."""
     final = marked(history)
     calls = [call for call in history.calls() if call.invoke.index in final]
     served = {_source(call) for call in calls if call.type == "ok"}

@@ -20,12 +20,12 @@ OUTCOMES: tuple[OpType, ...] = ("ok", "fail", "info")
 
 @dataclass(frozen=True, slots=True)
 class Latency:
-    """The count and the latencies of the operations that have one function and one outcome.
+    """The count and the latencies of all operations with the same function and the same outcome.
 
-    during: a fault such as "partition (step 3)", for operations that started during it; None: the whole run
-    per_s:  operations per second; None if all of them have the same time
-    p50_ms … max_ms: latencies of the operations that returned; None if none did. The latency of an info is
-            how long its client waited
+    during: the fault during which the operations started, such as "partition (step 3)"; None for the whole run
+    per_s:  operations per second; None if all operations have the same timestamp
+    p50_ms … max_ms: the latencies of the operations that returned; None if none returned. For a crashed operation,
+            the latency is the time that its client waited
     """
 
     f: str
@@ -40,7 +40,7 @@ class Latency:
 
 
 def latencies(history: History) -> list[Latency]:
-    """Return the figures of the whole run, then of each fault, by function and outcome."""
+    """Return latency statistics for each function and outcome: first for the whole run, then for each fault."""
     calls = list(history.calls())
     if not calls:
         return []

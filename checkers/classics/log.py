@@ -132,10 +132,10 @@ class _Log:
     done:     the completions of acknowledged sends
     repeated: the values that were sent more than once
     polled:   for each value, the first poll that returned it
-    at:       the values that sends and polls reported at each offset: {offset: {value: operation}}
+    at:       {offset: {value: the send or poll that reported this value at this offset}}
     shown:    the original value for each identity
-    gaps:     each jump in one process' polls: the offsets before and after it, and the two operations
-    replayed: the highest offset up to which one process polled the log from offset 0
+    gaps:     the places where a process' polls skipped offsets: (offset before, offset after, the two operations)
+    replayed: the highest offset reached by a process that started polling at offset 0
     """
 
     key: Any
@@ -202,7 +202,7 @@ class _Log:
                 yield name, offset
 
     def overtaken(self, highest: int, up_to: int) -> Iterator[Anomaly]:
-        """Yield a `lost` anomaly for each record that was never polled, although a record sent after it was.
+        """Yield a `lost` anomaly for each record that was never polled, although a later record was polled.
 
         Only later records at or below the offset `up_to` count. This covers lost records whose own offset is unknown,
         or is above `highest`, the highest offset that was polled.
@@ -225,7 +225,7 @@ class _Log:
                 yield self._anomaly("lost", message, self.sent[name], later, poll)
 
     def passed(self) -> Callable[[int], bool]:
-        """Return a function that tells whether consecutive records in a process' polls jumped over an offset."""
+        """Return a function that takes an offset and returns whether the polls of some process skipped that offset."""
         gaps = sorted((last, following) for last, following, *_ in self.gaps)
         furthest = [-1, *accumulate((following for _, following in gaps), max)]
         return lambda offset: furthest[bisect_left(gaps, (offset, -1))] > offset
@@ -246,7 +246,7 @@ class _Log:
     def sent_back(self, *, repeats: bool) -> Iterator[Anomaly]:
         """Yield a `reordered` anomaly for each record that got a smaller offset than an earlier record.
 
-        A record is earlier if it was acknowledged before this one was sent, or if the same operation sent it first.
+        Record A is earlier than B if A was acknowledged before B was sent, or if one operation sent A before B.
         With `repeats`, the second case is allowed, because a retried send may change the order.
         """
         told = [
@@ -374,7 +374,7 @@ def _read_polls(
 
 
 def _polled(history: History, logs: dict[str, _Log]) -> Iterator[Polled]:
-    """Yield each record that a committed transaction polled, if it was sent only once and is certainly stored."""
+    """Yield the records that committed transactions polled. Include only stored records that were sent exactly once."""
     calls = {call.invoke.index: call for call in history.calls()}
     senders = {
         (key, name): calls[one.sent[name].index]
@@ -518,7 +518,7 @@ def _sends(op: Op) -> list[list[Any]]:
 
 
 def _polls(call: Call) -> Iterator[list[tuple[Any, list[tuple[int, Any]]]]]:
-    """Yield what each poll of an acknowledged call returned: each key with its records. Raises HistoryError."""
+    """Yield a list of (key, records) pairs for each poll in an acknowledged call. Raises HistoryError."""
     if call.invoke.f in _RECORDS and call.completion is not None and call.type == "ok":
         yield from _polls_of(call.completion)
 

@@ -1,10 +1,10 @@
-"""Transactions on logs that polled what was not committed.
+"""Finds log transactions that polled uncommitted records.
 
-A poll returns only committed records. So the transaction that sent a record commits before each that polled it, and
-no transaction polls its own records. A transaction also commits before all that start after it has returned.
+A poll must return only committed records. So a record's sender commits before any transaction that polls the record,
+and no transaction polls its own records. Also, if A returns before B starts, then A commits before B.
 
-Offsets give no such order: the sends of open transactions interleave in Kafka. Jepsen's Kafka checker therefore
-allows cycles with write-write dependencies, and they are not looked for here.
+Offsets do not imply a commit order, because Kafka interleaves the sends of open transactions. Jepsen's Kafka checker
+therefore allows cycles with write-write dependencies, and this module does not look for them.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class Polled(NamedTuple):
 
 
 def uncommitted_polls(polled: Sequence[Polled]) -> Iterator[Anomaly]:
-    """Yield the transactions that polled their own sends, and a shortest cycle among the others."""
+    """Yield anomalies for transactions that polled their own records, and for a shortest cycle among transactions."""
     between: dict[tuple[int, int], Polled] = {}
     for one in polled:
         between.setdefault((one.sender.invoke.index, one.poller.invoke.index), one)

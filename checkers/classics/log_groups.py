@@ -36,11 +36,11 @@ Answers = Sequence[tuple[Any, Sequence[tuple[int, Any]]]]  # each key with its o
 class _Group:
     """The records that the members of one consumer group received.
 
-    got:    {key: {offset: the calls that received it}}
-    maybe:  {key: the offsets that crashed calls received}
-    values: {key: the records in `got` or `maybe`}
-    blind:  the crashed polls whose answer is not recorded
-    keys:   the logs to which members have subscribed, as far as the history says
+    got:    for each log key and offset, the calls that received the record
+    maybe:  for each log key, the offsets that crashed calls received
+    values: for each log key, the records in `got` or `maybe`
+    blind:  the crashed polls whose result was not recorded
+    keys:   the logs to which members have subscribed, according to the history
     """
 
     got: dict[str, dict[int, list[Call]]] = field(default_factory=lambda: defaultdict(dict))

@@ -1,8 +1,8 @@
-"""Sets: every final read shows every acknowledged element, and no element that was not added.
+"""Checks that every final read of a set contains all acknowledged elements, and no element that was never added.
 
-After Jepsen's set checker, with two differences: an element whose add completed only after the final read had
-started may be missing, and an element whose every add failed must not be there. If a history marks no final
-reads, the read that ended last is the only one.
+This follows Jepsen's set checker, with two differences. An element may be missing if its add completed after the final
+read started. An element must be absent if all of its adds failed. If a history marks no final reads, the read that
+completed last is the only final read.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Sets: follow every element over all reads, from when it was known to be there.
+"""Checks a set by tracking each element through all reads.
 
-After Jepsen's set-full. An element is known once its add has completed, or the first read that shows it.
-An element is
+This follows Jepsen's set-full. An element is "known" once its add, or a read that contains it, has completed.
+Each element gets one of three outcomes:
 
-  stable      if from some read on every read shows it
-  lost        if the last read to start, or any final read, started after the element was known and lacks it
-  never-read  otherwise: it was never known, or no read started since
+  stable      from some read onward, every read contains the element
+  lost        the last read to start, or any final read, lacks the element although it was known before that read
+  never-read  otherwise: the element was never known, or no read started after it became known
 
-A stable element is stale if a read that started after it was known did not show it yet. That is wrong only of
-a set that should be linearizable. Two things are always wrong: an element that one read shows twice (a
-duplicate), and an element that no operation added (unexpected). set_removes.py judges removed elements.
+A stable element is "stale" if a read lacks it although it was known before that read started. This is an anomaly only
+if the set must be linearizable. Two cases are always anomalies: an element that occurs twice in one read (duplicate),
+and an element that no operation added (unexpected). set_removes.py checks removed elements.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _NAMED = 20
 
 
 def set_full(history: History, *, linearizable: bool = False) -> Verdict:
-    """Judge every element by all reads. Raises HistoryError for a read that did not return a list."""
+    """Check each element of the set against all reads. Raises HistoryError if a read did not return a list."""
     calls = list(history.calls())
     gone = removed(calls)
     asked = added(calls, gone)
@@ -113,13 +113,13 @@ class _Read:
 
 @dataclass(frozen=True, slots=True)
 class _Life:
-    """The outcome of one element, and the operations that decided it.
+    """The outcome of one element (stable, lost or never-read), and the operations that determined the outcome.
 
     known:  the first completion that proved that the element was in the set
-    shown:  the last read to start of those that show it
-    missed: a read that started after it was known and lacks it. For a stable element, the last such read; for a
-            lost element, the first one after `shown`, or else a final read
-    latency_ns: the time from `known` to the last read that lacks it; for a lost element, to the last that shows it
+    shown:  the most recently started read that contains the element
+    missed: a read that started after `known` and lacks the element. For a stable element, it is the last such read.
+            For a lost element, it is the first such read after `shown`, or else a final read
+    latency_ns: the time from `known` to the last read that lacks a stable element, or that contains a lost element
     """
 
     element: Added

@@ -27,7 +27,7 @@ class Removed(NamedTuple):
     """The result of checking the removed elements of a set.
 
     judged: the number of removes that were acknowledged before the last read started, and so could be checked
-    undecided: elements on which final reads differ, which a late effect of a remove with an unknown outcome can explain
+    undecided: the elements on which final reads disagree, possibly because a crashed remove took effect late
     """
 
     anomalies: list[Anomaly]
@@ -36,13 +36,13 @@ class Removed(NamedTuple):
 
 
 def judges_removes(history: History) -> bool:
-    """Return whether the history's removes are those of the workload `set`."""
+    """Return whether removes can be checked, which requires that the workload `set` issued them."""
     deletes = history.facts.get("deletes", {}).get("set")
     return deletes is not None and "why_not" not in deletes
 
 
 def removed_elements(history: History, *, linearizable: bool) -> Removed:
-    """Judge the elements that may have been removed. Each has one remove that did not fail."""
+    """Check the elements that may have been removed. Each such element has one remove that succeeded or crashed."""
     calls, reads, marks = list(history.calls()), answered_reads(history), marked(history)
     removes = {identity(invoke.value): (invoke, done) for invoke, done in attempted(calls, "remove")}
     if not removes or not reads:
@@ -102,7 +102,7 @@ def _back(remove: Op, done: Op, read: _Read, shown: Sequence[_Read], reads: Sequ
 def _missed(element: Added, remove: Op, shown: Sequence[_Read], reads: Sequence[_Read]) -> Iterator[Anomaly]:
     """Yield an anomaly for the first read that lacks an element while the element must have been in the set.
 
-    That is after the element was acknowledged or read, and before it can have been removed.
+    That period starts when the element is first acknowledged or read, and ends when it may have been removed.
     """
     known = min(filter(None, (element.acknowledged, *(done for _, done in shown))), key=order, default=None)
     with_it = {invoke.index for invoke, _ in shown}

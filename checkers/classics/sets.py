@@ -1,4 +1,4 @@
-"""The elements of a set and the operations that added them, for both judges of sets."""
+"""Collects the elements of a set and the operations that added them. Both set checkers use this module."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def removed(calls: Iterable[Call]) -> frozenset[Hashable]:
 
 
 def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Added]:
-    """Return every element that a client tried to add, by identity, except those in `gone`.
+    """Return the elements that clients tried to add, as a dict keyed by `identity`. Omit the keys in `gone`.
 
     The calls must be in order of invocation.
     """
@@ -71,7 +71,7 @@ def added(calls: Iterable[Call], gone: Container[Hashable]) -> dict[Hashable, Ad
 
 
 def unexpected(value: Any, element: Added | None, read: Op, done: Op) -> Anomaly | None:
-    """Return an anomaly if a read shows an element that no add can have put there by then; otherwise None."""
+    """Return an anomaly if the read returned `value` before any add could have inserted it; otherwise None."""
     if element is None or (element.invoke is None and element.refused is None):
         why, by = "which no operation added", None
     elif element.invoke is None:

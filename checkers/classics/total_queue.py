@@ -49,12 +49,12 @@ _STATE_DELIVERY = (
 
 
 def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool = False) -> Verdict:
-    """Judge whether each element came out of the queue as often as it went in.
+    """Check that each element was dequeued as often as it was enqueued.
 
-    at_least_once: whether an element may be delivered more than once; without auto_ack, no loss is excused
-    auto_ack: whether a dequeue that crashed may have taken an element for good
+    at_least_once: whether an element may be delivered more than once; without auto_ack, any loss is then an anomaly
+    auto_ack: whether a crashed dequeue may have removed an element permanently
 
-    An acknowledged dequeue of nil found the queue empty. Raises HistoryError for a drain that did not return a list.
+    A successful dequeue of nil means that the queue was empty. Raises HistoryError if a drain did not return a list.
     """
     calls = list(history.calls())
     found = _elements(calls)
@@ -177,7 +177,7 @@ def _is_partial_drain(call: Call) -> bool:
 
 
 def _emptied(calls: Sequence[Call]) -> Iterator[tuple[Op, Op]]:
-    """Yield the dequeues and drains after which nothing was left."""
+    """Yield (invocation, completion) for each dequeue or drain that found or left the queue empty."""
     for call in calls:
         f, done = call.invoke.f, call.completion
         if f not in ("dequeue", "drain") or done is None:

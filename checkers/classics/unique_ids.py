@@ -1,4 +1,4 @@
-"""Ids: all generated ids are different. After Jepsen's unique-ids."""
+"""Checks that all generated IDs are different. This follows Jepsen's unique-ids."""
 
 from __future__ import annotations
 

@@ -1,23 +1,23 @@
 """Watches: every subscription delivers the same log of events, in order, without gaps or repeats.
 
-`publish` has a unique element and returns its position. Positions grow, and may have gaps. `poll` returns a list of
-batches, each from one subscription:
+`publish` takes a unique element and returns its position. Positions increase, with possible gaps. `poll` returns
+a list of batches, each from one subscription:
 
-    from:      the first position that the watcher had not got yet
+    from:      the first position that the watcher had not received yet
     events:    [[position, element], ...], as they arrived
-    compacted: optional; the system then refused to go on before this position
-    silent_s:  optional; the watcher then waited so long in vain
+    compacted: optional; after the events, the system refused to deliver anything before this position
+    silent_s:  optional; after the events, the watcher waited this many seconds and received nothing
 
-The log is the union of what publishers and watchers were told. Each batch must be a slice of it.
+The log consists of all events that were reported to publishers or watchers. Each batch must be a slice of the log.
 
-It reports these anomalies:
+The checker reports these anomalies:
 
-- skipped-event: a watcher passed over an event that was acknowledged, or that another watcher got.
+- skipped-event: a watcher skipped an event that was acknowledged, or that another watcher received.
 - duplicate-event, old-event: an event came twice, or from before the watcher's position.
 - reordered-event: events came out of order, or their positions contradict real time.
 - conflicting-events: two events have the same position.
 - unexpected-event: the event was never published, or its publish failed.
-- stalled-watch: a subscription was silent for catch_up_s at the end, but a new one was served.
+- stalled-watch: a subscription delivered nothing for catch_up_s at the end, but a new subscription worked.
 - lost-event: the final replay ended before a known event.
 """
 

@@ -17,7 +17,7 @@ TYPES = ("invoke", "ok", "fail", "info")
 
 
 def make_ops(count: int, columns: Sequence[Iterable[Any]]) -> list[Op]:
-    """Make `count` operations from one column for each of FIELDS."""
+    """Create `count` operations from `columns`, which has one column for each field in FIELDS."""
     if len(columns) != len(FIELDS):
         raise ValueError(f"{len(columns)} columns; expected {len(FIELDS)}")
     return [*islice(map(Op, *columns), count)]
@@ -30,8 +30,10 @@ def sorted_ops(ops: list[Op]) -> list[Op]:
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
-    """Pause the cyclic garbage collector. It would visit all new objects again and again, which takes half of
-    the time of reading a million operations."""
+    """Pause the cyclic garbage collector.
+
+    Otherwise it scans the new objects repeatedly, which doubles the time needed to read a million operations.
+    """
     was_enabled = gc.isenabled()
     gc.disable()
     try:

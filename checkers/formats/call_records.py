@@ -60,7 +60,7 @@ def op_maps_of(
 
     Each op map is paired with the number of its record.
 
-    unused: a set that collects the names of unknown fields in records that have no value
+    unused: an output set. If a record has no value, the names of its unknown fields are added to this set
     """
     ops: list[tuple[int, OpMap]] = []
     for number, fields in _operations(records, locate):
@@ -198,7 +198,7 @@ def _spare(client: Any, number: int) -> str:
 
 
 def _one_at_a_time(ops: Iterable[tuple[int, OpMap]]) -> Iterator[tuple[int, OpMap]]:
-    """Give an operation a process of its own if its client is still busy with another."""
+    """Yield the operations, assigning a new process to each one that overlaps an earlier call of the same client."""
     busy: set[Any] = set()
     processes: dict[int, Any] = {}
     spares = count()

@@ -1,8 +1,8 @@
-"""Read and write a history as columns: little-endian arrays, hundreds of times faster to read than JSON
-lines.
+"""Reads and writes a history as little-endian column arrays, which load hundreds of times faster than JSON lines.
 
-columns.json holds the file and number type of each array, the number of operations, and the dictionaries for
-the numbers in `type`, `f` and `node`. -1 means the nemesis in `process`, and none in `node` and `witness`.
+columns.json stores each array's file name and number type, and the number of operations. It also stores the
+dictionaries that map the numbers in `type`, `f` and `node` to names. In `process`, -1 means the nemesis.
+In `node` and `witness`, -1 means None.
 Values and errors are JSON texts, concatenated in one file each; text i is blob[offsets[i]:offsets[i+1]].
 """
 
@@ -124,7 +124,7 @@ class Texts:
 
     @cached_property
     def blob(self) -> Numbers:
-        """Return the bytes, mapped into memory. Raises HistoryError if their number does not match the offsets."""
+        """Return the file's bytes, memory-mapped. Raises HistoryError if the file's size does not match the offsets."""
         size = _size(self.path)
         ends = self.offsets
         if ends[0] != 0 or ends[-1] != size or not bool(np.all(ends[1:] >= ends[:-1])):
@@ -147,10 +147,10 @@ class Texts:
 
 @dataclass(frozen=True, eq=False)
 class Columns:
-    """The operations of a history, with an array for each field; `names` has the dictionaries of type, f and
-    node.
+    """The operations of a history, stored as one array per field.
 
-    process: -1 for the nemesis. node, witness: -1 for none
+    `names` maps the numbers in `type`, `f` and `node` to names.
+    In `process`, -1 means the nemesis. In `node` and `witness`, -1 means None.
     """
 
     index: Numbers
@@ -168,7 +168,7 @@ class Columns:
         return len(self.index)
 
     def ops(self) -> list[Op]:
-        """Return the operations. Raises HistoryError if a text is no JSON."""
+        """Return the operations as a list. Raises HistoryError if a stored value or error is not valid JSON."""
         process: list[Any] = self.process.tolist()
         witness: list[Any] = self.witness.tolist()
         for column, none, name in ((process, self.process == -1, NEMESIS), (witness, self.witness < 0, None)):
@@ -192,10 +192,10 @@ class Columns:
 
 
 def load_columns(folder: Path) -> Columns:
-    """Map the columns into memory; texts are read when they are used.
+    """Memory-map the columns in `folder`. Values and errors are read only when they are used.
 
-    Raises HistoryError if a column is missing, has another length than columns.json says, or has a number
-    that is not in its dictionary.
+    Raises HistoryError if a column is missing, if its length differs from the length in columns.json, or if it
+    contains a number that is not in its dictionary.
     """
     count, names = _read_header(folder / "columns.json")
     columns: dict[str, Any] = {
@@ -213,8 +213,7 @@ def load_columns(folder: Path) -> Columns:
 
 
 def read_columns(folder: Path) -> list[Op]:
-    """Return the operations of a folder. Raises HistoryError as load_columns does, and if a text is no
-    JSON."""
+    """Return the operations stored in `folder`. Raises HistoryError for invalid columns or invalid JSON values."""
     return load_columns(folder).ops()
 
 
@@ -250,7 +249,7 @@ def _read_array(path: Path, dtype: str, count: int) -> Numbers:
 
 
 def _mapped(path: Path, dtype: str) -> Numbers:
-    """Map a file, three times as fast as copying it. Writes to the array do not change the file."""
+    """Memory-map a file as an array, which is three times as fast as reading it. Writes do not change the file."""
     with path.open("rb") as file:
         if path.stat().st_size == 0:  # which cannot be mapped
             return np.empty(0, dtype)

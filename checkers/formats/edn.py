@@ -167,7 +167,7 @@ def place(path: Path | str, text: str, offset: int) -> str:
 
 
 def clipped(text: str, most: int = 40) -> str:
-    """Return a piece of a file for a message: quoted, short and on one line."""
+    """Format `text` for an error message: truncate it to `most` characters, quote it, and escape line breaks."""
     return ascii(text if len(text) <= most else text[:most] + "…")
 
 
@@ -191,7 +191,7 @@ def _pieces(text: str) -> Iterator[list[str]]:
 
 
 def _skip(tokens: Iterator[tuple[int, str]], values: Tokens) -> None:
-    """Skip the value that a #_ discards."""
+    """Skip the value that follows EDN's discard marker `#_`."""
     depth, wanted = 0, 1
     while wanted:
         _, token = next(tokens, (0, None))

@@ -1,13 +1,13 @@
-"""Histories of Jepsen's op maps, as EDN or JSON: {:process 0, :type :ok, :f :read, :value 3, …}.
+"""Reads histories of Jepsen's op maps from EDN or JSON: {:process 0, :type :ok, :f :read, :value 3, …}.
 
-The order of the lines is the order of time, unless the reader asks for the order of :time. Where the two
-contradict each other, History.by_time holds the other order, and facts["lines_back"] says how many lines have
-an earlier :time than a line above them, and where the first of them is.
+Operations are ordered by line, unless the caller asks to order them by :time. If the two orders contradict each other,
+History.by_time provides the order by time. facts["lines_back"] then gives the number of lines whose :time is earlier
+than that of a previous line, and the location of the first such line.
 
-Jepsen's clients may leave a read's value out, so an ok read of nil says nothing: facts["nil_reads"] is
-"unrecorded". The nemesis' operations are not among History.ops; facts["nemesis_ops"] counts them, and
-facts["faults"] says when faults lasted (nemesis.py). facts["final_reads"]["ops"] lists the invocations of the
-reads that are marked :final?. facts["unused_fields"] lists the unknown fields of answers without a value.
+Jepsen's clients may omit a read's value, so a successful read of nil gives no information: facts["nil_reads"] is
+"unrecorded". History.ops excludes the nemesis' operations. facts["nemesis_ops"] counts them, and facts["faults"] gives
+the start and end of each fault (nemesis.py). facts["final_reads"]["ops"] lists the invocations of the reads that are
+marked :final?. facts["unused_fields"] lists the unknown fields of completions that have no value.
 """
 
 from __future__ import annotations
@@ -193,19 +193,19 @@ def _types(column: Sequence[Any]) -> set[type]:
 
 
 def _remove(column: Any, rows: Sequence[int]) -> None:
-    """Remove these ascending rows from a list or an array, in place."""
+    """Remove the entries at the indices `rows` from a list or an array, in place. `rows` must be sorted."""
     for gone, (row, end) in enumerate(pairwise([*rows, len(column)])):
         column[row - gone : end - gone - 1] = column[row + 1 : end]
     del column[-len(rows) :]
 
 
 class _Operations:
-    """The clients' operations of one file, with a column for each field, and the nemesis' op maps.
+    """The operations of one file. Client operations are stored in columns, and nemesis operations as op maps.
 
     position: the position in the file of the operation's op map, or of its completion if the file has no invocations
-    index, time: the values that the file has
+    index, time: the :index and :time values as written in the file
     process:  the process' number in the file. It is negative if the file has no number, or reuses one after an info
-    ends:     as in a Table
+    ends:     for each row of an invocation, the row of its completion
     renamed:  the file's name for each process with a negative number
     """
 
@@ -312,7 +312,7 @@ class _Operations:
         return self.index
 
     def final_reads(self) -> list[int]:
-        """Return the indices of the invocations that are marked :final?, or whose completions are."""
+        """Return the invocation index of each call whose invocation or completion is marked :final?."""
         if not any(self._final):
             return []
         invoked: dict[int, int] = {}
@@ -513,7 +513,7 @@ def _changes_what_came_before(types: Sequence[str], times: Sequence[int]) -> boo
 
 
 def place_of_line(text: str, path: Path, number: int) -> str:
-    """Return path:line of the op map with this number, in a text with one on each line that is not empty."""
+    """Return "path:line" for the op map with the index `number`. Each non-empty line must hold one op map."""
     lines = (at for at, line in enumerate(text.split("\n"), 1) if line and not line.isspace())
     return f"{path}:{next(islice(lines, number, None))}"
 

@@ -1,4 +1,4 @@
-"""A fast way to read Jepsen's op maps as JSON: one a line, or all in one array."""
+"""A fast reader for Jepsen's op maps in JSON. The file has either one op map per line, or one array of op maps."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _UNCUT_BYTES = 1 << 22
 
 
 def json_op_maps(piece: bytes) -> Columns:
-    """Return the op maps in a piece of complete lines. Raises ValueError if the file must be parsed as a whole."""
+    """Parse a chunk of complete lines into op maps. Raises ValueError if the file must be parsed as a whole."""
     return _op_maps([*filter(bytes.strip, piece.split(b"\n"))])
 
 
@@ -61,9 +61,9 @@ def array_op_maps(pieces: Iterable[bytes]) -> Iterator[Columns]:
                 text = b"[" + text[end + 2 :]
                 break
         if len(text) > _UNCUT_BYTES:
-            raise ValueError("no end of an op map")
+            raise ValueError("the end of an op map was not found")
     if not (elements := _elements(text)):
-        raise ValueError("no end of the array")
+        raise ValueError("the end of the array was not found")
     yield _op_maps(elements)
 
 
@@ -85,7 +85,7 @@ def _op_maps(texts: Sequence[bytes]) -> Columns:
 def _usual(lines: list[_Line]) -> Columns:
     values = [b"[%b,%b]" % (line.key, line.value) if line.key else b"" + line.value for line in lines]
     if _COLON.search(b"".join(values)):
-        raise ValueError("a name with a colon")
+        raise ValueError("a micro-operation's name may start with a colon")
     return [
         shared([line.process for line in lines], lambda name: OpMap.of({"process": name}).process),
         [line.type for line in lines],
@@ -103,7 +103,7 @@ def _unusual(text: bytes) -> OpMap:
     record = respelled(parse(text))
     op_map = OpMap.of(record)
     if not record.keys() <= KNOWN_FIELDS and (op_map.time is None or is_call_record(record)):
-        raise ValueError("fields that may be times")
+        raise ValueError("unknown fields may hold the times")
     if not record.keys() <= KNOWN_FIELDS and op_map.type == "ok" and "value" not in record:
-        raise ValueError("fields that may hold the values")
+        raise ValueError("unknown fields may hold the values")
     return op_map

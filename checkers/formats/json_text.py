@@ -69,7 +69,7 @@ def parse_all(texts: Sequence[bytes]) -> list[Any]:
 def parse_checked(texts: Sequence[bytes]) -> list[Any]:
     """Parse texts that are already known to hold exactly one JSON value each.
 
-    Raises ValueError in the cases in which `parse` would reject the lines that the texts came from.
+    Raises ValueError if `parse` would reject a line from which one of the texts was taken.
     """
     values = parse_lines(b"\n".join(texts))
     long = (at for at, text in enumerate(texts) if len(text) > MAX_DEPTH)
@@ -107,7 +107,7 @@ def parse_file(text: str, path: Path | str) -> Any:
 
 
 def expect_shallow(values: Iterable[Any]) -> None:
-    """Raise ValueError if a value is nested more than MAX_DEPTH deep. All values are checked together, by level."""
+    """Raise ValueError if a value has more than MAX_DEPTH nesting levels. All values are traversed breadth-first."""
     level = values if isinstance(values, list) else list(values)
     for _ in range(MAX_DEPTH + 1):
         types = {*map(type, level)}
@@ -124,7 +124,7 @@ def expect_shallow(values: Iterable[Any]) -> None:
 
 
 def _in_words(text: str | bytes, complaint: str) -> str:
-    """Return the message for invalid JSON: that of Python's parser, which has a column, or else `complaint`."""
+    """Return an error message for invalid JSON. Prefer Python's message, which has a column, to `complaint`."""
     try:
         json.loads(text)
     except json.JSONDecodeError as error:

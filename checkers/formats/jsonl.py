@@ -48,7 +48,7 @@ _RAW_DECODER = msgspec.json.Decoder(_RawLine)
 
 
 def write_ops(path: Path, ops: Iterable[Op]) -> None:
-    """Write one operation a line, with all of its fields."""
+    """Write each operation, with all of its fields, as one line of JSON."""
     with path.open("w", encoding="utf-8") as file:
         for op in ops:
             record = {name: getattr(op, name) for name in FIELDS}
@@ -56,12 +56,12 @@ def write_ops(path: Path, ops: Iterable[Op]) -> None:
 
 
 def read_ops(path: Path) -> list[Op]:
-    """Return a file's operations in a history's order. Raises HistoryError with path:line for an invalid line."""
+    """Return a file's operations, sorted by time. Raises HistoryError with path:line for an invalid line."""
     return _ops(_bytes(path), path)
 
 
 def read_text(text: str, path: Path, order: str | None = None) -> History:
-    """Read the operations of a text that was read from `path`, as read_ops does."""
+    """Parse `text`, the content of the file `path`, into a History. Raises the same errors as `read_ops`."""
     if order == "lines":
         raise HistoryError(
             f"{path}: the operations of this format are in order of time_ns, not of their lines; omit --order"
@@ -120,16 +120,16 @@ def _columns(piece: bytes) -> list[list[Any]]:
 
 def _process(name: int | str) -> int | str:
     if type(name) is str and name != "nemesis":
-        raise ValueError("a process with a name")
+        raise ValueError("a process has a name instead of a number")
     return name
 
 
 def read_records(path: Path, *, torn: bool = False) -> list[tuple[int, Any]]:
-    """Return the number of each line, from 1, and its JSON value.
+    """Return (line number, JSON value) for each line of a file. Line numbers start at 1.
 
-    torn: leave out the last line if it does not end with a newline
+    torn: whether to ignore the last line if it does not end with a newline
 
-    Raises HistoryError if the file is missing, and with path:line for an invalid line.
+    Raises HistoryError if the file is missing or a line is invalid. For an invalid line, the message has path:line.
     """
     raw = _bytes(path)
     return _records(_lines(raw[: raw.rfind(b"\n") + 1] if torn else raw), path)
@@ -141,7 +141,7 @@ def _ops(raw: bytes, path: Path) -> list[Op]:
 
 
 def parse_ops(raw: bytes, path: Path, first_line: int = 1) -> list[Op]:
-    """Return the operations of whole lines from `path`, in the order of the lines. Raises HistoryError."""
+    """Parse `raw`, a chunk of complete lines from `path`, into operations in line order. Raises HistoryError."""
     with collector_paused():
         try:
             lines = _DECODER.decode_lines(raw)

@@ -83,8 +83,7 @@ KNOWN_FIELDS = frozenset({*OpMap._fields, "key"})
 
 
 def is_transaction(value: Any) -> bool:
-    """Return whether a value is a list of micro-operations [name, key, argument]. An invoked read may have no
-    argument."""
+    """Return whether a value is a list of micro-operations [name, key, argument]. A read may omit the argument."""
     return (
         isinstance(value, list)
         and bool(value)
@@ -208,7 +207,7 @@ def edn_op_maps(pieces: Iterable[str], *, share: bool) -> Iterator[Columns]:
         piece = following
     piece = piece.rstrip()
     if not piece.endswith(closer) or (closer and ";" in piece.rpartition("\n")[2]):
-        raise ValueError("it may never be closed")
+        raise ValueError("the outer vector or list may not be closed")
     yield reader.read(piece.removesuffix(closer))
 
 
@@ -231,10 +230,10 @@ class _Shape:
         self.matched = 0
 
     def find(self, text: str) -> tuple[dict[str, list[Any]], list[Any]]:
-        """Match the lines against this shape, ignoring empty ones.
+        """Match each non-empty line of `text` against this regular expression, and return (fields, unmatched).
 
-        Return the texts of each field, with None for each line that did not match. Also return the lines that did
-        not match, with None for each line that did.
+        fields:    for each field, a list with its text in each line; None for the lines that did not match
+        unmatched: a list with the text of each line; None for the lines that matched
         """
         found, width = self._split("\n" + text), len(self._fields) + 2
         others = found[width - 1 :: width]
@@ -276,21 +275,21 @@ class _Reader:
     def _parsed(self, line: str) -> OpMap:
         """Parse one line with the full parser, and remember its keys so that similar lines can be matched quickly."""
         if not line.lstrip().startswith(("{", "#")):
-            raise ValueError("more than one map")
+            raise ValueError("the line does not start with a map")
         ((_, record),) = Edn(line, "").collections()
         keys = tuple(map(str, record)) if type(record) is dict else ()
         others = {*keys} - _PATTERNS.keys()
         renamed = {field for key, field in zip(keys, fields_of(keys), strict=True) if key in others}
         if renamed & KNOWN_FIELDS or (others and "time" not in keys):
-            raise ValueError("fields that may have other names")
+            raise ValueError("unknown fields may be aliases of known fields")
         if others and "value" not in keys and record.get("process") != NEMESIS:
-            raise ValueError("fields that may hold the values")
+            raise ValueError("unknown fields may hold the values")
         # Clojure's own separator is matched faster than any separator.
         gap = ", " if all(f", :{key} " in line for key in keys[1:]) else "[ ,]++"
         if (gap, *keys) not in self._shapes and "type" in keys and len(self._shapes) < _SHAPES:
             self._shapes[(gap, *keys)] = _Shape(keys, gap)
         if not self._shapes:
-            raise ValueError("no usual shape")
+            raise ValueError("no pattern could be built for the lines")
         return OpMap.of(record)
 
     def _converted(self, field: str, texts: dict[str, list[Any]], count: int) -> list[Any]:
@@ -333,7 +332,7 @@ class _Reader:
 
 
 def _numbers(texts: list[Any]) -> list[Any]:
-    """Convert whole numbers, as JSON if possible, which is faster than int(). None stays None."""
+    """Convert strings to integers, keeping None. Use the JSON parser if possible, since it is faster than int()."""
     try:
         numbers: list[int] = parse_lines(f"[{','.join(texts)}]".encode())[0]
     except (TypeError, ValueError):
@@ -346,17 +345,17 @@ def _parsed_as_json(texts: Sequence[str]) -> list[Any]:
     # Each value is on a line of its own, with an empty one before and after it.
     text = "\n".join(("", "\n\n".join(texts), "")).encode()
     if b"null" in text:  # a symbol
-        raise ValueError("null")
+        raise ValueError("the symbol null would be read as nil")
     has_vectors = b"[" in text
     if b"{" in text:
-        raise ValueError("a map or a set")
+        raise ValueError("a value may contain a map or a set")
     if has_vectors and _CHANGED.search(b"".join(text.split(b'"')[1::2])):
-        raise ValueError("texts, in which spaces are no commas")
+        raise ValueError("a string contains a space or a colon")
     for edn, json_text in _AS_JSON if has_vectors else _AS_JSON[:1]:
         text = text.replace(edn, json_text)
     if has_vectors and b":" in text:
         text = _KEYWORD.sub(rb'"\1"', text)
     values = parse_lines(text.translate(_COMMAS) if has_vectors else text)
     if len(values) != len(texts):
-        raise ValueError("a text that is two values in JSON")
+        raise ValueError("one EDN value became several JSON values")
     return values

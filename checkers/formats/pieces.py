@@ -1,4 +1,4 @@
-"""Helpers for reading a long file piece by piece into small columns."""
+"""Helpers for reading a long file in chunks and storing its fields in compact columns."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def joined(
 ) -> list[Any]:
     """Concatenate the columns of all pieces.
 
-    numbers:  the positions of the columns that become arrays if they hold only whole numbers
-    optional: the positions of the columns that share a single list if they hold only None
+    numbers:  the indices of the columns to store as arrays, if they contain only integers
+    optional: the indices of the columns that may contain only None. All columns that do so share one list
     """
     columns: list[Any] = [array("q") if at in numbers else [] for at in range(width)]
     for piece in pieces:

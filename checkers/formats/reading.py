@@ -1,4 +1,4 @@
-"""Read a history from a file or folder. Its format is found by the content, or given by name."""
+"""Reads a history from a file or folder. The format is detected from the content, unless the caller names it."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
     rest = _pieces(path)
     first = next(rest, b"")
     if not first.strip() or _TOP.match(first.decode()):
-        raise ValueError("no operation at the top")
+        raise ValueError("the file does not start with an operation")
     name, pieces = _format_of(first.decode(), path, format).name, chain([first], rest)
     if name == "json-lines" and order != "lines":
         return History(read_pieces(pieces))
@@ -136,7 +136,7 @@ def _read_in_pieces(path: Path, format: str | None, order: Order | None) -> Hist
     if name == "edn":
         maps = edn_op_maps(map(bytes.decode, pieces), share=True)
         return history_of_pieces(maps, lambda at: f"{path}:{line_of(at)}", order)
-    raise ValueError("another format")
+    raise ValueError("this format cannot be read in chunks")
 
 
 def _pieces(path: Path, *, lines: bool = True) -> Iterator[bytes]:
@@ -153,7 +153,7 @@ def _pieces(path: Path, *, lines: bool = True) -> Iterator[bytes]:
             piece += end
             _expect_small(file.tell(), path)
             if len(end) == _LINE_BYTES or b"\0" in piece or (b"\r" in piece and b"\n" not in piece):
-                raise ValueError("no lines of text")
+                raise ValueError("the file does not consist of ordinary text lines")
             yield piece
 
 
@@ -174,7 +174,7 @@ def _read_folder(path: Path, format: str | None, order: Order | None, compact: b
 
 
 def _facts(path: Path) -> RunFacts:
-    """Return the facts in a run's record; none if it is missing or cut short."""
+    """Return the facts from a run's record file, or {} if the file is missing or truncated."""
     try:
         facts = loads(content(path)).get("facts")
     except (OSError, ValueError, AttributeError):
@@ -251,7 +251,7 @@ def _decoded(raw: bytes, path: Path) -> str:
 
 
 def _unwrapped(text: str) -> str:
-    """Remove comments at the top and a Markdown fence. The other lines keep their numbers."""
+    """Remove leading comments and a Markdown code fence from the text, without changing the line numbers."""
     top = _TOP.match(text)
     if top is None:
         return text

@@ -62,5 +62,5 @@ def respelled(record: Any) -> Any:
 
 
 def uncapitalized(name: str) -> str:
-    """Return an enum's name, such as READ, Read or FETCH_ADD, as the models spell it."""
+    """Convert an enum name to the spelling that the models use, such as Read to read and FETCH_ADD to fetch-add."""
     return name.lower().replace("_", "-") if name.isupper() or name.istitle() else name

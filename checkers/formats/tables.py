@@ -76,7 +76,7 @@ def _header(text: str) -> _Header | None:
 
 
 def _rows(text: str, path: Path, header: _Header) -> Iterator[tuple[int, list[str]]]:
-    """Yield each row's line and cells. Skip empty rows, comments and repeats of the header."""
+    """Yield (line number, cells) for each row. Skip empty rows, comments and repeated headers."""
     lines = islice(io.StringIO(text, newline=None), header.line - 1, None)
     rows = csv.reader(lines, delimiter=header.delimiter, skipinitialspace=True, strict=True)
     width = max(at for at, field in enumerate(header.fields, 1) if field)
@@ -130,7 +130,7 @@ def _records(rows: list[tuple[int, list[str]]], path: Path, header: _Header) -> 
 
 
 def _expect_ungrouped(cells: set[str], where: str) -> None:
-    """Raise HistoryError for a column such as 900, 1.000, 1.100, whose separator may mark thousands or decimals."""
+    """Raise HistoryError if it is unclear whether a column's separator marks thousands or decimals: 900, 1.000."""
     separated = [cell for cell in cells if _DECIMAL.fullmatch(cell.replace(",", "."))]
     if separated and all(map(_GROUPED.fullmatch, separated)) and any(map(str.isdigit, cells)):
         raise HistoryError(

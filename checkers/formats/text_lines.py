@@ -101,7 +101,7 @@ def _process(name: str) -> int | str:
 
 
 def _value(text: str, where: str) -> tuple[Any, str | None]:
-    """Parse an operation's value, and return it with the error that follows it, or None.
+    """Parse an operation's value, and return (value, error). The error is None if nothing follows the value.
 
     The text includes the error if the line's fields are separated by spaces instead of tabs.
     """

@@ -1,4 +1,4 @@
-"""Times as files have them: numbers in any unit, numbers in quotes, dates and times of day."""
+"""Parses the timestamps in history files: numbers in any unit, quoted numbers, dates and times of day."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def time_of(written: Any) -> Time:
 
 
 def _parsed(text: str) -> Time:
-    """Return the number in a text, or a date's nanoseconds since 1970; NaN for any other text."""
+    """Parse a string as a number, or as a date in nanoseconds since 1970. Return None if empty, and NaN if invalid."""
     if not text:
         return None
     if number := _NUMBER.fullmatch(text):
@@ -62,9 +62,9 @@ def nanoseconds(times: Sequence[Time]) -> list[int | None]:
 
 
 def find_clock(maps: Sequence[OpMap], others: Mapping[Any, Mapping[int, Any]]) -> Any:
-    """Return the field that holds the times of op maps without :time; None if there is none.
+    """Return the name of the field that holds the timestamps if the op maps lack :time; None if there is none.
 
-    others: the values of each unknown field, by the position of their op map
+    others: for each unknown field, a dict from an op map's position to the field's value in that op map
     """
     clients = {at: op for at, op in enumerate(maps) if not str(op.process).startswith(NEMESIS)}
     if any(op.time is not None for op in clients.values()):

@@ -1,7 +1,6 @@
-"""The CPU time that this process has spent on getting compiled kernels: importing numba, compiling, and loading
-what was compiled before.
+"""Measures the CPU time that this process spends on importing numba, compiling kernels and loading cached kernels.
 
-Budgets for judging do not count it, so the first history in a process has as much time as any other.
+This time does not count against a checker's time budget, so the first history gets as much time as later ones.
 """
 
 from __future__ import annotations
@@ -42,7 +41,7 @@ class _Stopwatch:
             return self._finished_s + (time.process_time() - self._began_s if self._waiting else 0.0)
 
     def tell(self) -> None:
-        """Print once that code is being compiled, if that takes long or stderr is a terminal."""
+        """Print a one-time notice that code is being compiled, if compiling is slow or stderr is a terminal."""
         if not self._told and (sys.stderr.isatty() or self.spent_s() > _SILENT_S):
             self._told = True
             print(

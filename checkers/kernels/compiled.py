@@ -1,9 +1,8 @@
-"""Kernels: loops over numpy arrays that run as plain Python, or compiled by numba.
+"""Kernels: loops over numpy arrays that either run as plain Python or are compiled by numba.
 
-To compile a kernel takes seconds, and to load one that was compiled before takes tenths of a second. Most
-histories are judged sooner than that in plain Python. So each kernel runs as plain Python until it has been
-given many numbers in this process. From then on it runs compiled, if numba is installed. The results are the
-same.
+Compiling a kernel takes seconds, and loading a cached kernel takes tenths of a second. Plain Python checks most
+histories in less time than that. So each kernel runs as plain Python until it has received many array elements in this
+process. After that, the compiled version is used if numba is installed. Both versions give the same results.
 """
 
 from __future__ import annotations
@@ -97,7 +96,7 @@ def leaf(function: _Function) -> _Function:
 
 
 def _numbers(arguments: tuple[Any, ...]) -> int:
-    """Return how many numbers there are in arrays, and in named tuples of arrays."""
+    """Return the total number of array elements in the arguments, including arrays inside tuples."""
     return sum(
         _numbers(argument) if isinstance(argument, tuple) else getattr(argument, "size", 1)
         for argument in arguments

@@ -44,7 +44,7 @@ class _Waiting(Listener):
 
 
 class _Compiling(Listener):
-    """Tells the user that numba compiles."""
+    """A listener that notifies the user when numba starts compiling."""
 
     def on_start(self, event: Event) -> None:
         COMPILING.tell()

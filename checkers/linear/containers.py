@@ -1,4 +1,4 @@
-"""Shared code for queues and stacks with unique values: when each value was stored, and when none was.
+"""Shared code for queues and stacks with unique values. It computes when each value was in the container.
 
 A "put" is an enqueue or a push, and a "take" is a dequeue or a pop. Queues and stacks share two properties:
 
@@ -158,7 +158,7 @@ def lasts(one: Held) -> bool:
 
 
 def _cover(spans: Sequence[tuple[int, int, int]], operation: Operation) -> list[int]:
-    """Return the fewest spans that cover the whole operation. `spans` is sorted by start."""
+    """Return a smallest set of spans that together cover the operation's duration. `spans` is sorted by start."""
     chosen: list[int] = []
     reached, furthest, best = operation.invoked, operation.invoked, -1
     for start, end, i in spans:
@@ -177,9 +177,9 @@ def decide(
 ) -> Decision | None:
     """Decide whether a queue or stack history is linearizable, even if some dequeues or pops crashed.
 
-    A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: none of
-    them took effect, only the necessary ones did, or all did. Return YES if one of these cases is linearizable,
-    NO if no choice of removed values can help, and otherwise None.
+    A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: no such
+    operation took effect, only the necessary ones did, or all did. Return YES if one of these cases is linearizable,
+    NO if the history is invalid whichever values they removed, and otherwise None.
     """
     taken, left, empties, spares = found
     none_happened = judge(operations, [*taken, *left], empties)
@@ -209,7 +209,7 @@ def decide(
 def _until(operations: Sequence[Operation], found: Contents, rank: int) -> list[int]:
     """Return the positions of the operations invoked before `rank`.
 
-    If one of them inserted or removed a value, the operation that removed or inserted that value is included too.
+    If the insertion or the removal of a value was invoked before `rank`, both operations are included.
     """
     culprits = [at for at, operation in enumerate(operations) if operation.invoked < rank]
     for one in found.taken:

@@ -1,4 +1,4 @@
-"""Why operations contradict each other, in plain English."""
+"""Explains in plain English why operations contradict each other."""
 
 from __future__ import annotations
 
@@ -39,11 +39,11 @@ _PATTERNS: dict[str, Callable[[Scene], Iterator[Told]]] = {
 def explain(
     model: Model, operations: Sequence[Operation], positions: Sequence[int], hint: Sequence[int] = ()
 ) -> Told:
-    """Return a contradiction's kind (a short stable name), and a message that says why it is impossible.
+    """Return the kind of a contradiction (a short, stable name) and a message that explains it.
 
     operations: all operations of one object
-    positions:  those of the operations that contradict each other, such as a core's
-    hint:       the positions to examine if `positions` are too many
+    positions:  the indices in `operations` of the operations that contradict each other, such as a counterexample
+    hint:       the indices to examine instead if `positions` is too long
     """
     found = None
     patterns = _PATTERNS.get(model.name)

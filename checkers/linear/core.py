@@ -1,8 +1,8 @@
-"""Finds a small part of a history that is not linearizable, as proof that the whole is not.
+"""Finds a small part of a history that is not linearizable, which proves that the whole history is not linearizable.
 
 This is delta debugging (Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input",
-2002). Only those parts are tried that checkers/linear/removals.py allows: if such a part is invalid, so
-is the whole history.
+2002). It tries only the parts that checkers/linear/removals.py allows. If such a part is invalid, the whole
+history is invalid too.
 """
 
 from __future__ import annotations
@@ -83,13 +83,13 @@ def core(
 def showed_at(
     model: Model, operations: Sequence[Operation], decide: Decide, hint: Sequence[int], limits: Limits
 ) -> int:
-    """Return the rank of the return that made the history invalid, or a later rank if time is short."""
+    """Return the rank of the event at which the history became invalid. The rank may be later if time runs out."""
     ended = _Shrinking(model, operations, decide, limits).ended(hint)
     return NEVER if ended is None else ended
 
 
 def _judged_again(model: Model, operations: Sequence[Operation], limits: Limits) -> tuple[str, bool]:
-    """Check the part with another algorithm. Return its name, and whether it found the part valid."""
+    """Check a counterexample with a second algorithm. Return (algorithm name, whether it found a linearization)."""
     if len(operations) <= SMALL:
         return BRUTE_FORCE, brute_force(model, operations)
     budget = Limits.of(min(_JUDGE_S, limits.left_s()), limits.memory_bytes)
@@ -104,8 +104,10 @@ def _latest(operation: Operation) -> int:
 
 
 class _Known:
-    """The operations as they were known at some moment, their positions in the whole history, and which
-    of them may be removed."""
+    """The operations of a history or of one of its prefixes.
+
+    It also stores their positions in the whole history, and which operations may be removed.
+    """
 
     def __init__(self, at: Sequence[int], operations: Sequence[Operation], model: Model) -> None:
         self.at = at
@@ -144,9 +146,10 @@ class _Shrinking:
         )
 
     def _is_self_contained(self, hint: Sequence[int]) -> bool:
-        """Return whether `hint` is a small set of register operations that includes all writes of the values it saw.
+        """Return whether `hint` is a small set of register operations that includes all of its own dependencies.
 
-        For such a hint, the dependencies of the other operations need not be computed.
+        An operation depends on all writes of the value that it saw. If the result is True, the dependencies of the
+        other operations need not be computed.
         """
         if self._model.step is not register.step or not 0 < len(hint) <= _SMALL_HINT:
             return False
@@ -188,8 +191,8 @@ class _Shrinking:
     def _guesses(self, hint: Sequence[int], returns: Sequence[int]) -> Iterator[int]:
         """Yield indices into `returns` at which the operations in `hint` probably became invalid.
 
-        One guess is the first return after their last invocation, because a failed search gets no further.
-        The other guess is their last return. Each guess is followed by the index before it.
+        One guess is the first return after their last invocation, because a failed search stops there.
+        The other guess is their last return. After each guess i, the index i - 1 is yielded too.
         """
         if not hint:
             return
@@ -252,9 +255,9 @@ class _Shrinking:
         return kept
 
     def _widened(self, whole: _Known, positions: Sequence[int]) -> list[int]:
-        """Add the writes of values that the counterexample saw, which were lost when the history was truncated.
+        """Extend the counterexample with the writes of the values that it saw. Truncation may have dropped them.
 
-        If the larger part is not invalid, return the counterexample unchanged.
+        Return the original counterexample unless the extended one is also invalid.
         """
         closed = sorted(whole.removals.with_values(positions))
         if len(closed) > len(positions):

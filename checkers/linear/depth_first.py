@@ -130,7 +130,7 @@ class DepthFirst:
         return Decision(Validity.YES, ALGORITHM, order=order, configurations=self.visited)
 
     def _no(self) -> Decision:
-        """Return a NO decision whose culprits are all operations invoked before the furthest return reached."""
+        """Return a NO decision that blames all operations invoked before the last return that the search reached."""
         from crosswind.checkers.linear.depth_first_layout import FURTHEST
 
         blocked = int(self._events[self._now[FURTHEST]]) >> 1

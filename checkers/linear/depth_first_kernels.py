@@ -1,4 +1,4 @@
-"""The compiled search of a register. `depth_first.py` says what is searched and why it is correct."""
+"""The compiled linearizability search for a register. `depth_first.py` explains the algorithm and why it is correct."""
 
 from __future__ import annotations
 
@@ -138,12 +138,12 @@ def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: An
 
 @leaf
 def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int, bit: int) -> bool:
-    """Return whether it can help to write `value` before the next return, of an operation of class `last`.
+    """Return whether writing `value` is useful before the next operation returns. `last` is that operation's class.
 
-    It can help if a pending operation expects that value. It can also help if the register holds the value already,
-    because other pending writes can then be placed just before it without being read.
-    A failed compare-and-set accepts any value but one. It counts only when a failed compare-and-set, or another write
-    of the current value, is about to return.
+    The write is useful if a pending operation expects `value`. It may also be useful if the register already holds
+    `value`, because other pending writes can then be placed just before it without being read.
+    A failed compare-and-set accepts every value except one. It makes the write useful only if the next operation to
+    return is a failed compare-and-set or a write of the current value.
     """
     state, effects = here[STATE], here[EFFECTS]
     if value == state:
@@ -157,9 +157,9 @@ def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int
 
 @leaf
 def _is_first(operations: Any, now: Any, op: int, equal: int) -> bool:
-    """Return whether no open operation in the mask `equal` is equal to `op` and returns earlier.
+    """Return whether `op` returns first among the pending operations of its class in the bit mask `equal`.
 
-    Otherwise `op` need not be tried, since the two could be exchanged.
+    If not, the search can skip `op`, since it is interchangeable with an operation that returns earlier.
     """
     while equal:
         other = now[OPERATION + lowest(equal)]
@@ -217,7 +217,7 @@ def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int)
 def _next_crashed(
     operations: Any, classes: Any, values: Any, now: Any, here: Any, last: int, begin: int
 ) -> int:
-    """Return the index of the next class of equal crashed operations of which one may take effect now.
+    """Return the index of the next class that has a crashed operation which may take effect now.
 
     The index refers to the LISTED column, and is at least `begin`. Return NONE if there is no such class.
     A class is skipped while an equal operation that did not crash is pending, because that one is used first.

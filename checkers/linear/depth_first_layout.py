@@ -1,4 +1,4 @@
-"""The layout of the arrays that the compiled search of a register works on.
+"""The layout of the arrays used by the compiled linearizability search for a register.
 
 There are few arrays, because numba compiles functions with few arguments faster. Each operation that did not crash
 is assigned a slot, which is a bit position, while it is pending. A set of pending operations thus fits in one integer.

@@ -1,7 +1,6 @@
-"""Makes the tables of the compiled search of a register, and updates them as the search moves from event
-to event.
+"""Builds the tables for the compiled register search, and updates them as the search moves between events.
 
-Columns are copied number by number, since numba takes long to compile assignments of arrays.
+Columns are copied element by element, since numba is slow to compile array assignments.
 """
 
 from __future__ import annotations
@@ -164,7 +163,7 @@ def _crashed(operations: Any, classes: int) -> Any:
 
 @njit(cache=True)
 def _list_crashed(classes: Any, crashed: Any, now: Any) -> Any:
-    """Reserve a bit field in the configuration for each class of crashed operations, to count those that were used.
+    """Reserve a bit field in the configuration for each class, to count the crashed operations used from that class.
 
     Each field has a spare bit above it. Return a mask of these spare bits, in the layout of a configuration.
     """

@@ -1,4 +1,4 @@
-"""A linearizability search for queues and stacks, which matches one element's insertion and removal per step."""
+"""A linearizability search for queues and stacks. Each step pairs the insertion of an element with its removal."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ class Move(Protocol):
 
 
 class Elements(Protocol):
-    """The rules of a queue or stack, as the search needs them.
+    """The interface through which the search applies the rules of a queue or stack.
 
-    A configuration says which elements have been put in and taken out so far.
+    A configuration says which elements have been inserted and removed so far.
     """
 
     algorithm: str

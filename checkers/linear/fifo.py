@@ -1,9 +1,9 @@
-"""First-in, first-out queues whose values are all different, in n log n.
+"""A linearizability check in O(n log n) for FIFO queues whose values are all different.
 
-Henzinger, Sezgin and Vafeiadis ("Aspect-Oriented Linearizability Proofs", CONCUR 2013, §3) and
-Bouajjani, Emmi, Enea and Hamza (ICALP 2015): such a history is wrong only if a value comes from nowhere
-or twice, two values come out in the wrong order, or a dequeue found nothing although something was in
-the queue all the time.
+Such a history is invalid only in these cases: a value is dequeued twice or without an enqueue, two values are dequeued
+in the wrong order, or a dequeue returns empty although the queue was never empty during that dequeue.
+See Henzinger, Sezgin and Vafeiadis ("Aspect-Oriented Linearizability Proofs", CONCUR 2013, §3) and
+Bouajjani, Emmi, Enea and Hamza (ICALP 2015).
 """
 
 from __future__ import annotations

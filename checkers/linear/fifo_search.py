@@ -23,7 +23,7 @@ _NOTHING = -1
 
 
 class _Some(NamedTuple):
-    """A set of operations that have taken effect: all numbers below `first`, and the bits of `mask` from there on."""
+    """A compact set of operation numbers: all numbers below `first`, and `first + i` for each bit i set in `mask`."""
 
     first: int = 0
     mask: int = 0
@@ -53,7 +53,7 @@ class _Configuration(NamedTuple):
 
 
 class _Move(NamedTuple):
-    """One step of the search: the positions of an element's enqueue and dequeue, or of an empty dequeue alone."""
+    """One step of the search: either an element's enqueue and dequeue, or a dequeue that returned empty."""
 
     put: int
     take: int
@@ -166,9 +166,9 @@ class _Queue:
         )
 
     def _open(self, positions: Sequence[int], done: _Some) -> tuple[list[int], int]:
-        """Return the numbers of the operations that may come next, earliest return first, and that return's rank.
+        """Return the numbers of the operations that may be next, sorted by return time, and the first return's rank.
 
-        These are the operations not in `done` that were invoked before any of them returned.
+        An operation may be next if it is not in `done` and was invoked before any remaining operation returned.
         """
         operations = self._operations
         found, first_return = [], NEVER

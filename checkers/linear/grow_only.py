@@ -147,7 +147,7 @@ class _Order:
         self.include(other)
 
     def decide(self) -> Decision:
-        """Sort the operations topologically. Return a yes with that order, or a no with a cycle."""
+        """Sort the operations topologically. Return a YES decision with the order, or a NO decision with a cycle."""
         count = len(self._operations)
         waiting_for = [len(before) for before in self._before]
         by_invocation = [at for at in range(count) if self._included[at]]
@@ -182,9 +182,9 @@ class _Order:
                     ready.append(after)
 
     def _cycle(self, soonest: int, gone: Sequence[bool]) -> list[int]:
-        """Return the operations on a cycle, when no operation can come next.
+        """Return the operations on a cycle. Call this when the topological sort cannot continue.
 
-        Each remaining one then waits for a predecessor, or else for `soonest`, the operation that returns first.
+        Every remaining operation then waits for a predecessor or for `soonest`, the operation that returns first.
         """
         path: dict[int, None] = {}
         node = soonest

@@ -65,7 +65,7 @@ def _judge(operations: Sequence[Operation], held: Sequence[Held], empties: Seque
 def _staged(
     steps: Sequence[tuple[Held, bool]], held: Sequence[Held], moments: Sequence[tuple[int, int]]
 ) -> list[int]:
-    """Complete the order in `steps` to a linearization, and return the positions of its operations.
+    """Extend the incomplete order `steps` to a full linearization, and return the positions of its operations.
 
     Pops that returned empty are inserted at `moments`, where the stack is empty. A value whose push and pop are
     concurrent is popped right after it is pushed, which is valid at any point of the order.
@@ -94,8 +94,10 @@ def _staged(
 def _deadlines(
     operations: Sequence[Operation], taken: Sequence[Held], left: Sequence[Held], empties: Sequence[int]
 ) -> list[int]:
-    """Return when each remaining value must have been popped. Values pushed after another value are gone
-    when that one is popped, and all values are gone when a pop finds nothing."""
+    """Return, for each value in `left`, the rank by which a crashed pop must have removed it, or NEVER.
+
+    A value must be gone when a value below it on the stack is popped, or when a later pop returns empty.
+    """
     by_put_end = sorted(taken, key=lambda one: one.put_returned)
     # Of the values put so far, those that no other outlasts and precedes: both ascending.
     take_begins: list[int] = []

@@ -17,7 +17,7 @@ NOTHING = 1 << 62
 
 @njit(cache=True)
 def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tuple[Any, int, int]:
-    """Order the puts and takes of n values as a stack can have done them, by removing the outermost value first.
+    """Find a valid stack order for the puts and takes of n values, by repeatedly removing the outermost value.
 
     The arguments are int64 arrays. Each value was certainly held from the return of its put to the invocation of its
     take, and the values are sorted by that return. `ranks` has all these returns, then all these invocations.
@@ -25,7 +25,7 @@ def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tupl
 
     Return (order, low, high). In `order`, i stands for the put of value i, and n + i for its take. If there is a
     complete order, low is -1. Otherwise `order` is partial, and the values from low to high that are not in it
-    cannot have been held together.
+    cannot have been on the stack together.
     """
     count = len(put_invoked)
     place = np.empty(2 * count, np.int64)
@@ -87,7 +87,7 @@ def _leaves(count: int) -> int:
 
 @njit(cache=True)
 def _tree(values: Any, count: int) -> Any:
-    """Return a tree in which each node holds the least of its leaves."""
+    """Build a binary tree in which each node holds the minimum of the leaves below it."""
     leaves = _leaves(count)
     tree = np.full(2 * leaves, NOTHING)
     for at in range(len(values)):
@@ -109,7 +109,7 @@ def _set(tree: Any, at: int, value: int) -> None:
 
 @njit(cache=True)
 def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
-    """Return a leaf in [low, high) that holds less than the bound, or -1."""
+    """Return the index of a leaf in [low, high) whose value is less than `bound`, or -1 if there is none."""
     leaves = len(tree) // 2
     left, right = low + leaves, high + leaves
     while left < right:
@@ -185,7 +185,7 @@ def _add(cover: Any, node: int, by: int) -> None:
 
 @njit(cache=True)
 def _next(cover: Any, at: int, covered: bool) -> int:
-    """Return the first leaf from `at` on whose count is positive if `covered` is set, and zero otherwise."""
+    """Return the first leaf at or after `at` with a positive count, or with a zero count if `covered` is false."""
     leaves: int = cover.shape[1] // 2
     node, above = at + leaves, 0
     ancestor = node // 2

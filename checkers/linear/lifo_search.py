@@ -68,7 +68,7 @@ def search_lifo(operations: Sequence[Operation], limits: Limits) -> Decision | N
 
 
 class Stack:
-    """The rules of a stack: an element can be popped only after all that were pushed onto it."""
+    """The rules of a stack: an element can be popped only after all elements above it have been popped."""
 
     algorithm, take = "lifo-search", "pop"
     begin = _Configuration()
@@ -128,7 +128,7 @@ class Stack:
         return sorted(found, key=lambda one: one[2])
 
     def _spares(self, value: Hashable) -> list[int]:
-        """Return, for each moment, how many copies of `value` crashed pops can have removed by then.
+        """Return, for each moment, the maximum number of copies of `value` that crashed pops may have removed so far.
 
         The count leaves enough copies for the completed pops that returned this value.
         """
@@ -275,7 +275,7 @@ class Stack:
 
 
 def _positions(mask: int) -> Iterator[int]:
-    """Yield the positions in a mask, the last one first."""
+    """Yield the indices of the bits that are set in `mask`, from highest to lowest."""
     while mask:
         at = mask.bit_length() - 1
         yield at

@@ -191,7 +191,7 @@ def returns_of(model: Model, name: str) -> Returns:
 
 
 def _usual(model: Model, name: str) -> tuple[str, int]:
-    """Return the model's name for an operation, and the code of the fast path that converts it; 0 if there is none."""
+    """Return (the model's name for the operation, the code of its fast conversion path or 0 if it has none)."""
     f = _ALIASES.get(model.name, {}).get(name, name)
     if f not in model.functions or name == DELETE or model.name in (*_NUMBERS, "semaphore"):
         return f, 0
@@ -226,9 +226,9 @@ def has_deletes(calls: Iterable[Call]) -> bool:
 
 
 def is_keyed(model: Model, calls: Sequence[Call], keyed: bool | None) -> bool:
-    """Return whether the values are [key, …] of several objects.
+    """Return whether the history has several objects, so that each value has the form [key, …].
 
-    `keyed` decides unless it is None. Otherwise the model decides, or else the shape of the values.
+    Use `keyed` if it is not None, then the model's setting. If both are None, infer the answer from the values.
     """
     if keyed is None:
         keyed = model.keyed
@@ -280,7 +280,7 @@ def _is_pair(value: Any) -> bool:
 
 
 def _split(call: Call, keyed: bool) -> tuple[Hashable, Any, Any]:
-    """Return (key, invoked value, completed value), the values without the key."""
+    """Return (key, invocation's value, completion's value) for a call. The key is removed from both values."""
     completed: Any = call.completion.value if call.completion is not None else None
     if not keyed:
         return ALONE, call.invoke.value, completed

@@ -1,4 +1,4 @@
-"""One object's operations, models and decisions: what all algorithms for linearizability share."""
+"""The types that all linearizability algorithms share: operations, models and decisions."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ NEVER = 1 << 60
 
 @dataclass(slots=True, unsafe_hash=True)
 class Operation:
-    """A call on one object that happened, or may have. Treat it as immutable, like an Op.
+    """A call on one object that took effect or may have taken effect. Treat it as immutable, like an Op.
 
-    argument: what it was invoked with, without the object's key
-    result:   what an acknowledged call returned, without the key; UNKNOWN if it crashed
-    invoked:  the rank of its invocation in its object's history; ranks are unique over invocations and
-              returns, so a precedes b exactly when a.returned < b.invoked
-    returned: the rank of its return, or NEVER: it stays concurrent with everything after its invocation
-    index:    the invocation's Op.index;  completed: the completion's, if there is one
-    witness:  the log index it took, if it reported one
-    called:   its name in the history, where f would mislead a reader
+    argument: the value of the invocation, without the object's key
+    result:   the value that an acknowledged call returned, without the key; UNKNOWN if the call crashed
+    invoked:  the rank of the invocation, which is its position among the object's invocations and returns.
+              Ranks are unique, so a precedes b exactly when a.returned < b.invoked
+    returned: the rank of the return; NEVER for a crashed call, which is concurrent with all later operations
+    index:    the invocation's Op.index;  completed: the completion's Op.index, if there is a completion
+    witness:  the call's index in the system's log, if the call reported one
+    called:   the call's name in the history, if `f` would mislead a reader
     """
 
     f: str

@@ -50,7 +50,7 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
 
 
 def _named(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tuple[int, int]]:
-    """Yield `found` with each class of crashed operations replaced by its earliest operation not yet used."""
+    """Yield the entries of `found`, replacing each class of crashed operations with its earliest unused operation."""
     crashed: dict[int, Iterator[int]] = {}
     for op, rank in found:
         if op >= 0:
@@ -64,7 +64,7 @@ def _named(problem: Registers, found: Iterable[tuple[int, int]]) -> Iterator[tup
 
 
 def _states(problem: Registers, path: list[tuple[int, int]]) -> Iterator[int]:
-    """Yield the state before each of the path's operations, and the last one."""
+    """Yield the register's state before each operation in `path`, and then the final state."""
     class_of, kinds, first, second = problem.classes
     state = 0
     yield state

@@ -48,7 +48,7 @@ def decide(
     name: Name,
     witnesses: Iterable[int] = (),
 ) -> Decision:
-    """Return YES if the only possible order of the operations, given by `places`, respects real time, and else NO.
+    """Return YES if the order given by `places` respects real time, and otherwise NO. No other order is possible.
 
     witnesses: the positions of the operations that prove this order. A NO includes them among its culprits
     """

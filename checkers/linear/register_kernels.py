@@ -1,4 +1,4 @@
-"""Searches one register's columns in one call, for histories that are already arrays."""
+"""Runs the whole linearizability search for a register in one call, for histories that are stored as arrays."""
 
 from __future__ import annotations
 

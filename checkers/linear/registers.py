@@ -1,4 +1,4 @@
-"""A register's operations as numbers, as the compiled search takes them."""
+"""Encodes a register's operations as numbers for the compiled search."""
 
 from __future__ import annotations
 

@@ -1,17 +1,16 @@
-"""Decides which operations may be removed from a history, so that an invalid rest proves the whole
-invalid.
+"""Decides which operations may be removed while shrinking a history to a counterexample.
 
-Every argument has the same form: take an order that explains the whole history, and show that the same
-order, without the removed operations, explains the rest.
+If the remaining operations are invalid, the whole history must be invalid too. Each rule below has the same proof:
+a valid order of the whole history is still valid without the removed operations.
 
 - An operation that changes nothing (Model.reads) may always be removed.
-- An operation that brings a value into the object is removed together with every operation that saw this
-  value. Then each operation that stays saw a value whose writer stays, and nothing has come between the
-  two. As long as an operation stays that may have seen anything, no such removal is possible.
-- For registers, queues, stacks, sets, locks and kv that is too coarse or not enough. There the model says
-  for the whole history which operation depends on which (Model.effects), and which crashed operations are
-  more than could have been of use (Model.needless). The reasons are given there.
-- The history may be cut off at any moment. Operations invoked later are removed; those in progress may
+- An operation that writes a value is removed together with every operation that saw this value. Each remaining
+  operation then still has the writer of its value, and no new operation comes between the two. No writer can be
+  removed while an operation remains that may have seen any value.
+- For registers, queues, stacks, sets, locks and kv, that rule is too coarse or not sufficient. These models compute
+  the dependencies from the whole history (Model.effects), and identify the surplus crashed operations
+  (Model.needless). Each model explains why this is correct.
+- The history may be truncated at any moment. Operations invoked later are removed. Operations in progress may
   take effect later or never, as if they had crashed.
 """
 

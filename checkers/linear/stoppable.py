@@ -1,4 +1,4 @@
-"""Runs compiled searches that end when the time is up, or when the user interrupts them."""
+"""Runs compiled searches so that a timeout or the user's interrupt can stop them."""
 
 from __future__ import annotations
 

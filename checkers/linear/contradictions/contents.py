@@ -1,6 +1,6 @@
-"""Explains reads of a whole list, set or text that lack an element or show an impossible one.
+"""Explains reads of a whole list, set or string that lack an element or contain an impossible element.
 
-Every condition is checked against all operations of the object, not only those of the core.
+Every condition is checked against all operations of the object, not only those of the counterexample.
 """
 
 from __future__ import annotations
@@ -195,9 +195,9 @@ def _missing(
 
 
 def _two_looks(one: _Look, two: _Look, removes: dict[Any, list[Operation]]) -> Iterator[Told]:
-    """Yield a contradiction if the later read lost an element, or if each read saw one that the other did not.
+    """Yield a contradiction if the later read lost an element, or if each read has an element that the other lacks.
 
-    Only elements that no operation can have removed by then count.
+    An element is ignored if its removal started before both reads had returned.
     """
     until = max(one.op.returned, two.op.returned)
     only: list[Any] = []
@@ -226,7 +226,7 @@ def _two_looks(one: _Look, two: _Look, removes: dict[Any, list[Operation]]) -> I
 
 
 def texts(scene: Scene) -> Iterator[Told]:
-    """Yield contradictions for a text on a kv key: an appended part is gone, or a part was never written."""
+    """Yield contradictions for a string in a key-value store: a part is missing, or was never written."""
     parts = {text for op in scene.operations if isinstance(text := _written(op), str) and text}
     for get in scene.returned("get", "read"):
         if isinstance(get.result, str) and not _adds_up(get.result, parts):

@@ -1,6 +1,6 @@
-"""Locks: held by two at once, released while free, or handed out with a token that does not grow.
+"""Explains lock violations: two holders at once, the release of a free lock, or a token that does not increase.
 
-Every condition is checked against all operations of the object, not only those of the core.
+Every condition is checked against all operations of the object, not only those of the counterexample.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def mutex(scene: Scene) -> Iterator[Told]:
 
 
 def _counted(scene: Scene) -> Iterator[Told]:
-    """Yield a contradiction where releases outnumber acquires, or acquires lead releases by more than one."""
+    """Yield a contradiction if, at some point, there were more releases than acquires, or at least two fewer."""
     functions = ("acquire", "release")
     begins = {f: sorted(op.invoked for op in scene.operations if op.f == f) for f in functions}
     ends = {f: sorted(op.returned for op in scene.operations if op.f == f) for f in functions}

@@ -27,7 +27,7 @@ def numbers(scene: Scene) -> Iterator[Told]:
 
 
 def _seen(op: Operation) -> Any:
-    """Return the counter's value as a read or a fetch-add saw it."""
+    """Return the counter value that a read or a fetch-add observed."""
     return op.result[1] if op.f == "fetch-add" else op.result
 
 

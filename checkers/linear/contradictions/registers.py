@@ -1,7 +1,7 @@
 """Explains operations that read or replaced a value which the register cannot have held at that time.
 
-Every condition is checked against all operations of the object, not only those of the core, so that what is
-said of a value is true of the whole history.
+Every condition is checked against all operations of the object, not only those of the counterexample.
+So each statement about a value holds for the whole history.
 """
 
 from __future__ import annotations
@@ -49,10 +49,10 @@ class _Appended:
 
 
 class Values:
-    """The values that all operations on one register wrote and saw.
+    """An index of the values that the operations on one register wrote and observed.
 
-    On a kv key, nil and "" are the same value, and appends may build a text. A text that does not end in any
-    appended text was not built that way. Nothing is claimed about other texts.
+    In the model `kv`, nil and "" are the same value, and appends may build a string. Appends can have built a string
+    only if it ends with an appended part. No conclusions are drawn about strings with such an ending.
     """
 
     def __init__(self, scene: Scene) -> None:
@@ -110,7 +110,7 @@ class Values:
         return self.of(op.argument[0] if op.f == "cas" else op.result)
 
     def overwritten(self, rank: int, seer: Operation) -> Operation | None:
-        """Return an acknowledged write or cas that started after the rank and completed before `seer`."""
+        """Return an acknowledged write or cas that started after `rank` and completed before `seer` started."""
         for op in self.changers:
             if op.invoked > rank and before(op, seer):
                 return op
@@ -178,7 +178,7 @@ def _stale(values: Values, observer: Operation, makers: list[Operation]) -> Iter
 
 
 def _back(values: Values) -> Iterator[Told]:
-    """Yield a contradiction where the later of two operations saw the older value."""
+    """Yield a contradiction if an operation saw an older value than an earlier operation did."""
     for late in values.observers:
         old = values.seen(late)
         makers = [op for op in values.makers.get(old, ()) if op.invoked < late.returned]
@@ -201,7 +201,10 @@ def _back(values: Values) -> Iterator[Told]:
 
 
 def _replaced(values: Values, late: Operation) -> Iterator[Told]:
-    """Yield a contradiction if `late` saw a value that was written only once, after a cas had replaced it."""
+    """Yield a contradiction if the operation `late` saw a value that a cas had already replaced.
+
+    This applies only to values that were written once.
+    """
     value = values.seen(late)
     if not values.once(value):
         return
@@ -250,8 +253,8 @@ def _back_and_forth(values: Values) -> Iterator[Told]:
 class _Stay:
     """The span during which the register must have held a value that was written only once.
 
-    first: the first to return of the operations that wrote or saw the value; None for the initial value
-    last:  the last of them to be invoked
+    first: among the operations that wrote or saw the value, the one that returned first; None for the initial value
+    last:  among the same operations, the one that was invoked last
     """
 
     value: Any

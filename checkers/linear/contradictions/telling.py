@@ -11,7 +11,7 @@ from crosswind.checkers.words import listed, literal
 
 
 class Told(NamedTuple):
-    """A contradiction: its kind, a short stable name, and what happened in plain English."""
+    """A contradiction, described by its kind (a short, stable name) and a message in plain English."""
 
     kind: str
     message: str
@@ -30,8 +30,8 @@ class Scene:
     """The input for explaining a contradiction in one object.
 
     model:      the object's model
-    operations: all of its operations
-    core:       those that contradict each other, in order of invocation
+    operations: all operations of the object
+    core:       the counterexample: the operations that contradict each other, in order of invocation
     """
 
     model: Model
