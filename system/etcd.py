@@ -1,11 +1,11 @@
-"""etcd (https://etcd.io), asked through its HTTP gateway.
+"""etcd (https://etcd.io), accessed through its HTTP gateway.
 
     pytest --system=etcd --workload=txn --nemesis=partition                     # passes
     pytest --system=etcd:Serializable --workload=register --nemesis=partition   # stale reads
     pytest --system=etcd --workload=lock --nemesis=none                         # two holders of one lock
     pytest --system=etcd --workload=append --nemesis=upgrade,partition          # passes; needs etcd-previous
 
-Two of these fail, as etcd's documentation says. Reads that ask for `serializable` "may access stale data with
+Two of these runs fail, as etcd's documentation predicts. Reads with `serializable` "may access stale data with
 respect to quorum" (https://etcd.io/docs/v3.4/learning/api_guarantees). A lock ends with its lease, and "a
 lease-based lock service cannot provide mutual exclusion to processes" (contrib/lock in etcd's repository).
 """
@@ -45,7 +45,10 @@ PREVIOUS = "etcd-previous"
 
 
 def programs() -> dict[str, str]:
-    """Return {version: program}, the older one first. If a program is missing, use placeholder version names."""
+    """Return {version: etcd executable} for the previous and the current version, in that order.
+
+    If an executable is missing, the keys are "previous" and "current" instead of version numbers.
+    """
     found = {"previous": PREVIOUS, "current": "etcd"}
     if not all(map(shutil.which, found.values())):
         return found
@@ -114,7 +117,7 @@ class Etcd(System):
     def add(self, node: Node, other: Node) -> None:
         """Add the node as a learner.
 
-        If it could vote at once, one more failure could stop the cluster until the node has caught up.
+        If the node could vote immediately, one more failure could stop the cluster until the node has caught up.
         """
         if not find(node, other):
             ask(
@@ -168,9 +171,9 @@ class Etcd(System):
                 self._watch.close()
 
         def publish(self, element: int) -> Any:
-            """Cause an event for the element, and return the event's revision.
+            """Produce a watch event for the element, and return the event's revision.
 
-            The event is a put, or a delete for every third element, since etcd compacts puts and deletes differently.
+            The event is a delete for every third element and otherwise a put, since etcd compacts the two differently.
             """
             key, by_delete = f"watch/{element}", element % 3 == 0
             answer = self.post("kv/put", put(key, None if by_delete else element))
@@ -230,7 +233,7 @@ class Etcd(System):
             return self.post("kv/put", put("id", 0))["header"]["revision"]
 
         def acquire(self) -> bool:
-            """Take the lock if it is free. Check that first, since etcd would wait for a lock that is taken."""
+            """Acquire the lock if it is free. Check that first, since etcd would block while the lock is held."""
             taken = self.post("kv/range", {"key": encode_text("lock/"), "range_end": encode_text("lock0")})
             if "kvs" in taken:
                 return False
@@ -290,7 +293,7 @@ class Serializable(Etcd):
 
 
 class Watch:
-    """One watch of the keys below `watch/`. A thread reads its stream, which has one JSON answer on each line."""
+    """A watch on the keys under `watch/`. A thread reads the response stream, which has one JSON message per line."""
 
     def __init__(self, address: Address, revision: int) -> None:
         self._answers: SimpleQueue[dict[str, Any]] = SimpleQueue()
@@ -340,9 +343,9 @@ class Watch:
 
 @cache
 def catch_up_flags(program: str = "etcd") -> list[str]:
-    """Return the flags with which this etcd version sets how far a follower may lag before it gets a snapshot.
+    """Return the command-line flags of this etcd version that limit follower lag.
 
-    Version 3.4 has no such flag: its limit is always 5,000 entries.
+    A follower that lags by more gets a snapshot. Version 3.4 has no such flag: its limit is always 5,000 entries.
     """
     try:
         usage = subprocess.run([program, "--help"], capture_output=True, text=True, check=False)
@@ -357,9 +360,9 @@ def peer_url(node: Node) -> str:
 
 
 def find(node: Node, other: Node) -> list[dict[str, Any]]:
-    """Return the entries for a node in the member list of `other`: one or none.
+    """Ask the node `other` for the cluster's members, and return a list with the entry for `node`, or an empty list.
 
-    A read comes first, so that `other` catches up with the cluster.
+    A key is read first, so that `other` catches up with the cluster.
     """
     ask(other.address["client"], "kv/range", {"key": encode_text("any")})
     listed = ask(other.address["client"], "cluster/member/list", {})["members"]

@@ -55,7 +55,7 @@ DEADLOCK = 1213
 
 
 class Galera(System):
-    """Each node flushes its log at every commit."""
+    """A MariaDB Galera cluster in which each node flushes its log at every commit."""
 
     network: Network = "hosts"
     ports = {"sql": 3306}
@@ -149,13 +149,13 @@ class Galera(System):
 
 
 class NoFlush(Galera):
-    """Each node flushes its log once a second."""
+    """A Galera cluster in which each node flushes its log once a second."""
 
     flush_log = 0
 
 
 class SyncWait(Galera):
-    """A read waits until its node has applied all earlier commits."""
+    """A Galera cluster in which a read waits until the node has applied all earlier commits."""
 
     sync_wait = 1
 

@@ -24,7 +24,7 @@ LEAVE_S = 0.3  # for a member to give up its partitions
 
 
 class Kafka(System):
-    """Idempotent producers with acks=all. Members of the consumer group commit what they have polled."""
+    """A Kafka cluster with idempotent producers and acks=all. Group members commit the offsets of polled records."""
 
     network: Network = "hosts"
     ports = {"kafka": 9092}
@@ -64,7 +64,7 @@ class Kafka(System):
         return kafka.server(node, settings)
 
     def prepare(self, nodes: Sequence[Node]) -> None:
-        """Have the topics created, and wait until all replicas are in sync."""
+        """Make the brokers create the topics, and wait until all replicas are in sync."""
         for node in nodes:
             led = kafka.partitions(node, TOPIC, create=True)
             coordinators = [kafka.has_coordinator(node, of_transactions=it) for it in (False, True)]
@@ -156,20 +156,20 @@ class Kafka(System):
                     raise self.library.KafkaException(one.error)
 
         def _positions(self) -> list[Any]:
-            """Return the next offset of each partition from which records were polled since the last call."""
+            """Return the next offset to read in each partition that has delivered records since the previous call."""
             polled, self.polled = self.polled, {}
             return [self.library.TopicPartition(TOPIC, *it) for it in polled.items()]
 
 
 class AcksOne(Kafka):
-    """A record is acknowledged as soon as its partition's leader has it."""
+    """Kafka with acks=1: a record is acknowledged as soon as the partition's leader has received it."""
 
     class Client(Kafka.Client):
         producing = {"acks": 1, "enable.idempotence": False, "retries": 0}
 
 
 class Transactions(Kafka):
-    """Each operation is a transaction, which also commits what a member of the group has polled."""
+    """Kafka with one transaction per operation. For a group member, the transaction also commits the polled offsets."""
 
     delivery: Delivery = "exactly-once"
 

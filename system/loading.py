@@ -21,14 +21,14 @@ from crosswind.system.interface import WAYS
 
 
 class LoadError(ValueError):
-    """A name refers to nothing, or to the wrong kind of thing. The message is one line."""
+    """Raised if a name refers to no object, or to the wrong kind of object. The message is one line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind of thing that users can write, such as a system or a workload.
+    """A kind of user-defined object, such as a system or a workload.
 
-    flag: the option that takes it. expected: a description of what `fits` looks for
+    flag: the command-line option that selects the object. expected: a description of the objects that `fits` accepts
     """
 
     flag: str
@@ -51,7 +51,7 @@ CHECK = Kind(
 
 
 class Reference(str):
-    """The name of an object that a test has passed, together with that object. Only the name is saved.
+    """The name of an object that a test passed to Crosswind. It also holds the object, but only the name is saved.
 
     loadable: whether loading the name gives an equivalent object, so that a command line can repeat the run
     """
@@ -67,7 +67,7 @@ class Reference(str):
         return {"thing": self.thing, "loadable": self.loadable, "_pristine": self._pristine}
 
     def fresh(self) -> Any:
-        """Return the object itself on the first call. Later calls return a copy of it as it was before that call."""
+        """Return the original object on the first call, and a copy of the object's initial state on each later call."""
         if self._pristine is None:
             self._pristine = _copy(self.thing)
             return self.thing
@@ -75,7 +75,7 @@ class Reference(str):
 
 
 def word_of(thing: Any) -> str:
-    """Return the name by which a plan refers to a class, a function or an object. A string is returned as it is."""
+    """Return the name, such as `file.py:Name`, of a class, function or instance. Return a string unchanged."""
     if isinstance(thing, (str, Path)):
         return thing if isinstance(thing, str) else str(thing)
     named = thing if isinstance(thing, type) or inspect.isroutine(thing) else type(thing)
@@ -105,15 +105,15 @@ def instance(thing: Any) -> Any:
 
 
 def fresh(word: str, kind: Kind) -> Any:
-    """Return the object that a name refers to, without the state of earlier runs."""
+    """Load the object named by `word`, and return an instance that has no state from earlier runs."""
     thing = load(word, kind)
     return instance(word.fresh() if isinstance(word, Reference) else _copy(thing))
 
 
 def load(word: str, kind: Kind = SYSTEM) -> Any:
-    """Return what a name such as `etcd`, `mydb.py` or `mydb.py:MyDb` refers to. Raises LoadError.
+    """Load and return the object named by `word`, such as `etcd`, `mydb.py` or `mydb.py:MyDb`. Raises LoadError.
 
-    If only a file is named, return its first class of this kind.
+    If `word` names only a file, return the file's first class of the given `kind`.
     """
     file, _, name = word.partition(":")
     where = f"--{kind.flag}={word}"

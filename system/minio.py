@@ -70,9 +70,9 @@ class Minio(System):
             self.s3.put_object(Bucket=BUCKET, Key=key, Body=json.dumps(value))
 
         def cas(self, key: str, expected: int | None, new: int) -> bool:
-            """Compare and set. Read first, so that If-Match is sent only for an object that exists.
+            """Compare and set a value. Read the object first, so that If-Match is sent only for an object that exists.
 
-            A `delete` operation would break that guarantee.
+            This works only without `delete` operations, which could remove the object after the read.
             """
             return bool(self.read(key) == expected) and self.replace(key, expected, new)
 
@@ -95,7 +95,7 @@ class Minio(System):
             return [it["Key"].removeprefix("set/") for page in pages for it in page.get("Contents", ())]
 
         def replace(self, key: str, old: object, new: object) -> bool:
-            """Write `new` if the object holds `old`, and return whether it was written.
+            """Write `new` if the object's current value is `old`. Return whether the write happened.
 
             If `old` is None, the object must not exist. Otherwise its ETag must be the MD5 of `old`.
             """
@@ -111,7 +111,7 @@ class Minio(System):
 
 
 class IfMatch(Minio):
-    """A compare-and-set is one conditional write, with no read before it."""
+    """MinIO with a client that does a compare-and-set as one conditional write, without reading first."""
 
     class Client(Minio.Client):
         def cas(self, key: str, expected: int | None, new: int) -> bool:

@@ -18,7 +18,7 @@ from crosswind.system.libraries import library
 
 
 class MongoDb(System):
-    """Majority write concern and majority read concern."""
+    """A MongoDB replica set whose clients use majority write concern and majority read concern."""
 
     network: Network = "hosts"
     ports = {"db": 27017}
@@ -57,7 +57,7 @@ class MongoDb(System):
             )
 
     def ready(self, node: Node) -> bool:
-        """Return whether the node is a working member, or waits to become a member."""
+        """Return whether the node is a primary or a secondary, or has not joined a replica set yet."""
         hello = self.command(node, "hello")
         return bool(hello["isWritablePrimary"] or hello["secondary"] or "setName" not in hello)
 
@@ -92,7 +92,7 @@ class MongoDb(System):
 
         @property
         def node(self) -> Node | None:
-            """Return the primary, so that the history names the node that answers."""
+            """Return the current primary. The history records it as the node that answered the operation."""
             return self.nodes.get(self.db.client.primary)
 
         def close(self) -> None:
@@ -125,7 +125,7 @@ class MongoDb(System):
 
 
 class W1(MongoDb):
-    """The primary acknowledges a write before another node has it."""
+    """MongoDB with write concern w=1: the primary acknowledges a write without waiting for replication."""
 
     class Client(MongoDb.Client):
         write_concern = 1
@@ -133,7 +133,7 @@ class W1(MongoDb):
 
 
 class Linearizable(MongoDb):
-    """The primary confirms with a majority that it still leads before it answers a read."""
+    """MongoDB with linearizable reads: the primary confirms its leadership with a majority before it answers."""
 
     not_promised = ()
 

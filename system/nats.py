@@ -89,7 +89,7 @@ class Nats(System):
         return bool(cluster.get("leader") == node.name)
 
     def roll_block(self, node: Node) -> None:
-        """Make the stream begin a new block and compact the old one: write large messages, and purge them."""
+        """Write and purge large messages, so that the stream starts a new storage block and compacts the old one."""
         with closing(self.Client(node, [node])) as client:
             for _ in range(5):
                 client.put("ballast", "x" * BALLAST_BYTES)
@@ -118,7 +118,7 @@ class Nats(System):
             client.close()
 
     class Client(nats_raw.Requests):
-        """Sends plain requests to the JetStream API, each of them once."""
+        """A client that sends requests directly to the JetStream API, and never resends a request."""
 
         max_value_bytes = 100_000
         _consumer: Consumer | None = None
@@ -197,7 +197,7 @@ class Nats(System):
             return self._consumer.take() if self._consumer else []
 
         def look(self, key: str) -> tuple[str | None, int]:
-            """Read a key as the first part of an update. Raises Fail on a network error, since nothing was written."""
+            """Read a key before updating it. Raises Fail on a network error, since nothing has been written yet."""
             try:
                 return self.get(key)
             except OSError as error:
@@ -217,7 +217,7 @@ class Nats(System):
             return base64.b64decode(found.get("data", "")).decode() or None, found["seq"]
 
         def put(self, key: str, value: object, after: int | None = None) -> bool:
-            """Write a value. Return False if `after` is no longer the sequence number of the key's last message."""
+            """Write a value if the key's last message has the sequence number `after`. Otherwise return False."""
             header = "" if after is None else f"Nats-Expected-Last-Subject-Sequence: {after}\r\n"
             try:
                 self.request(f"{STREAM}.{key}", str(value), header)
@@ -231,7 +231,7 @@ class Nats(System):
             return self.request(f"$JS.API.{what}.{STREAM}", json.dumps(request))
 
         def request(self, subject: str, text: str, header: str = "") -> dict[str, Any]:
-            """Return JetStream's answer. header: lines of the form `Name: value`"""
+            """Send a JetStream request, and return the decoded reply. `header` has lines of the form `Name: value`."""
             lines = (line.partition(":") for line in header.splitlines() if line)
             headers = {name: value.strip() for name, _, value in lines}
             if self._is_raw():
@@ -245,14 +245,14 @@ class Nats(System):
 
 
 class Synced(Nats):
-    """Syncs each message to disk before it is acknowledged. Version 2.9 does not know this setting."""
+    """NATS that syncs each message to disk before acknowledging it. Version 2.9 does not support this setting."""
 
     storage = "sync_interval: always"
     not_promised = ()
 
 
 class ApiError(ConnectionError):
-    """An error that JetStream answered. Most of them do not say whether the request may still happen."""
+    """An error reply from JetStream. After most such errors, it is unknown whether the request will take effect."""
 
     def __init__(self, error: dict[str, Any]) -> None:
         super().__init__(f"{error.get('err_code')}: {error.get('description')}")
@@ -260,8 +260,9 @@ class ApiError(ConnectionError):
 
 
 class Connection:
-    """A blocking connection of nats-py to one server. It never reconnects, and each request has its own reply
-    subject, so a late reply cannot answer another request."""
+    """A blocking nats-py connection to one server. It never reconnects.
+    Each request has its own reply subject, so a late reply cannot be mistaken for the reply to another request.
+    """
 
     def __init__(self, address: Address) -> None:
         self.nats = library("nats").NATS()
@@ -280,7 +281,10 @@ class Connection:
             self.run(self.nats.close())
 
     def run(self, call: Coroutine[Any, Any, Any]) -> Any:
-        """Wait for a call of the library, and turn its errors into Fail or an uncertain error."""
+        """Run a nats-py coroutine and return its result.
+
+        Raises Fail if no server handles the request, and ConnectionError for any other nats-py error.
+        """
         errors = library("nats").errors
         try:
             return asyncio.run_coroutine_threadsafe(asyncio.wait_for(call, TIMEOUT_S), self._loop).result()
@@ -308,7 +312,7 @@ class Connection:
             raise ConnectionError("the first attempt to connect failed")
 
     async def _request(self, subject: str, body: bytes, headers: dict[str, str]) -> Any:
-        """Return the reply. nats-py alone would go on waiting after the connection has closed."""
+        """Send a request and return the reply. Unlike nats-py, stop waiting if the connection closes."""
         reply = asyncio.create_task(self.nats.request(subject, body, timeout=None, headers=headers or None))
         try:
             await asyncio.wait([reply, self._closed], return_when=asyncio.FIRST_COMPLETED)
@@ -320,10 +324,10 @@ class Connection:
 
 
 class Consumer:
-    """The receiving end of an ordered push consumer.
+    """The client side of an ordered JetStream push consumer.
 
-    NATS may drop messages on their way. As in its own clients, a gap in the consumer's numbering or missing heartbeats
-    end the subscription. A gap in only the stream's numbering is left for the checker.
+    NATS may drop messages in transit. As in the official clients, the subscription ends if heartbeats stop or if the
+    consumer sequence numbers have a gap. A gap only in the stream sequence numbers is left for the checker to judge.
     """
 
     def __init__(self, connection: Connection, start: int) -> None:
@@ -381,7 +385,7 @@ def background_loop() -> asyncio.AbstractEventLoop:
 
 
 def monitor(node: Node, path: str) -> dict[str, Any]:
-    """Return a page of the node's monitor. Unlike urllib, http.client ignores `http_proxy`."""
+    """Fetch JSON from the node's monitoring endpoint. This uses http.client, since urllib would obey `http_proxy`."""
     with closing(http.client.HTTPConnection(node.address["monitor"], timeout=1)) as connection:
         connection.request("GET", f"/{path}")
         answer = connection.getresponse()

@@ -45,7 +45,7 @@ class Requests:
         raise ConnectionError("the server closed the connection")
 
     def _is_raw(self) -> bool:
-        """Return whether a subclass has used the socket, or overrides `answer`."""
+        """Return whether to bypass nats-py, which is needed if a subclass has used `socket` or overrides `answer`."""
         return "socket" in vars(self) or type(self).answer is not Requests.answer
 
     def _raw_request(self, subject: str, body: bytes, header: str) -> bytes:

@@ -30,7 +30,7 @@ TTL_S = 20
 
 
 class Database:
-    """The role of the nodes on which Patroni runs PostgreSQL. settings: of Patroni's dynamic configuration"""
+    """The role of the nodes that run PostgreSQL under Patroni. `settings` go into Patroni's dynamic configuration."""
 
     count = 3
     ports = {"sql": 5432, "rest": 8008}
@@ -84,7 +84,7 @@ class Database:
 
 
 class Patroni(System):
-    """Asynchronous replication, which is Patroni's default."""
+    """A Patroni cluster with asynchronous replication, which is the default."""
 
     network: Network = "hosts"
     roles = {"etcd": ETCD, "db": Database()}
@@ -106,7 +106,7 @@ class Patroni(System):
 
 
 class Synchronous(Patroni):
-    """A commit waits for a standby, and only that standby may be promoted."""
+    """Patroni in synchronous mode: a commit waits for a standby, and only that standby may be promoted."""
 
     roles = {"etcd": ETCD, "db": Database(synchronous_mode=True, synchronous_mode_strict=True)}
 

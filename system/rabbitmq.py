@@ -24,7 +24,7 @@ QUEUE = "elements"
 
 
 class RabbitMq(System):
-    """Publishers wait for confirms, and consumers acknowledge what they have got."""
+    """A RabbitMQ cluster whose publishers wait for confirms, and whose consumers acknowledge received messages."""
 
     network: Network = "hosts"
     ports = {"amqp": 5672}
@@ -95,7 +95,7 @@ class RabbitMq(System):
 
 
 class Unconfirmed(RabbitMq):
-    """Publishers regard a message as safe once they have sent it."""
+    """RabbitMQ without publisher confirms: a message counts as stored as soon as it is sent."""
 
     class Client(RabbitMq.Client):
         confirms = False

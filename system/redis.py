@@ -113,9 +113,9 @@ class Redis(_Maintained):
         return {ask(node.address[port], "PING") for port in self.ports} == {"PONG"}
 
     def leads(self, node: Node) -> bool:
-        """Return whether the node is a master, and its sentinel agrees.
+        """Return whether the node is the master according to both its Redis server and its sentinel.
 
-        A replaced master still acts as one for a while after it becomes reachable again, but its sentinel knows better.
+        After it reconnects, a replaced master still acts as master for a while, but its sentinel knows the new master.
         """
         host, port = ask(node.address["sentinel"], "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")
         is_master = ask(node.address["redis"], "ROLE")[0] == "master"
@@ -230,14 +230,14 @@ class Redis(_Maintained):
 
 
 class Synced(Redis):
-    """Writes are acknowledged once they are on the master's disk."""
+    """Redis that acknowledges a write only after it is on the master's disk."""
 
     appendfsync = "always"
     not_promised = ("lock", "nodes=3", "nodes=5")
 
 
 class Waiting(Redis):
-    """Writes are acknowledged once a replica has them."""
+    """Redis with WAIT: a write is acknowledged only after a replica has received it."""
 
     class Client(Redis.Client):
         def change(self, *words: object) -> Any:
@@ -252,7 +252,7 @@ class Waiting(Redis):
 
 
 class LongLocks(Redis):
-    """Locks last for much longer than any client holds them."""
+    """Redis with locks whose expiry time is much longer than the time for which any client holds them."""
 
     class Client(Redis.Client):
         lease_ms = 30_000
@@ -294,7 +294,7 @@ class Cluster(_Maintained):
         return bool(ask(node.address["redis"], "ROLE")[0] == "master")
 
     class Client:
-        """Learns the shards from its node, and sends each command to the master of its key."""
+        """A client that gets the shard layout from its node, and sends each command to the master that owns the key."""
 
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
             redis = library("redis")
@@ -405,7 +405,7 @@ class Connection:
         return int(rest) if kind == b":" else rest
 
     def text(self, length: int) -> str:
-        """Read the rest of a bulk string from `file`."""
+        """Read a Redis bulk string of `length` bytes from `self.file`. The header must have been read already."""
         if len(text := self.file.read(length + 2)) < length + 2:
             raise ConnectionError("the server closed the connection")
         return str(text[:-2], "utf-8")
@@ -413,7 +413,7 @@ class Connection:
 
 @contextmanager
 def outcomes() -> Iterator[None]:
-    """Turn redis-py's errors into Fail if the server refused the command, and else into an uncertain error."""
+    """Convert redis-py errors into Fail if the server refused the command, else TimeoutError or ConnectionError."""
     redis = library("redis")
     try:
         yield

@@ -1,4 +1,4 @@
-"""Tells a misspelled name in a user's class from the name of a helper."""
+"""Detects typos in the attribute names of a user's class, and distinguishes them from the names of helpers."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def is_close(name: str, known: str) -> bool:
 
 
 def _is_within(slips: int, a: str, b: str) -> bool:
-    """Return whether at most `slips` added, dropped, changed or swapped letters turn one text into the other."""
+    """Return whether the edit distance between `a` and `b` is at most `slips`. A swap of letters is one edit."""
     while a and a[:1] == b[:1]:
         a, b = a[1:], b[1:]
     if a == b or not slips:
@@ -73,7 +73,7 @@ def _is_within(slips: int, a: str, b: str) -> bool:
 
 
 def is_used(name: str, kinds: Iterable[type]) -> bool:
-    """Return whether the module of one of these classes reads an attribute with this name.
+    """Return whether the attribute `name` is read in any module that defines one of the classes in `kinds`.
 
     Such a name belongs to a helper, and is not a typo.
     """

@@ -51,7 +51,10 @@ class Updates:
 
 
 def carried_out(operations: list[list[Any]], old: Values) -> tuple[list[list[Any]], Values]:
-    """Apply a transaction to the old values. Return its operations with the reads filled in, and the changed lists."""
+    """Apply a transaction's appends and reads to the lists in `old`.
+
+    Return the operations with their read results filled in, and the new value of each changed list.
+    """
     done: list[list[Any]] = []
     new: Values = {}
     for what, key, element in operations:

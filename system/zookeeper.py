@@ -54,7 +54,7 @@ class Zookeeper(System):
     }
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        """Start a server, and the relay through which it reaches the others."""
+        """Return how to start a ZooKeeper server and the SOCKS proxy through which it connects to the other servers."""
         settings = [
             *(f"dataDir={node.directory}", f"tickTime={self.tick_ms}", f"syncLimit={self.sync_limit}"),
             *("initLimit=50", "maxClientCnxns=0"),
@@ -130,7 +130,7 @@ class Zookeeper(System):
             self.kazoo.close()
 
         def refresh(self) -> None:
-            """Make this node catch up before a read, by writing through it. It then has applied all earlier writes."""
+            """Send a write through this node, so that the node applies all earlier writes before the next read."""
             self.put("ids", None)
 
         def read(self, key: str) -> Any:
@@ -184,7 +184,7 @@ class Zookeeper(System):
         def update(self, keys: Collection[str], change: Callable[[Values], Values]) -> Values:
             """Apply `change` to the keys' values and write the result. Retry if another client writes a key first.
 
-            Return the old values, which all existed at the same time.
+            Return the old values, which form a consistent snapshot.
             """
             for _ in range(ATTEMPTS):
                 try:
@@ -242,7 +242,7 @@ class Zookeeper(System):
             return self.wait(self.kazoo.get_children_async(f"/{key}")) or []
 
         def wait(self, pending: Any) -> Any:
-            """Return the answer to a request of kazoo; None if the request was refused."""
+            """Wait for an asynchronous kazoo request, and return its result, or None if the server refused it."""
             from kazoo.exceptions import KazooException
 
             try:
@@ -270,7 +270,7 @@ class Synced(Zookeeper):
 
 
 class Plain(Zookeeper):
-    """Reads are answered by the node that was asked."""
+    """ZooKeeper with local reads: a node answers from its own state, which may be stale."""
 
     class Client(Zookeeper.Client):
         def refresh(self) -> None:
@@ -289,10 +289,10 @@ def encode(value: object) -> bytes:
 
 
 async def relay(listen: Address, public: Mapping[str, str]) -> None:
-    """Serve as a SOCKS 4 proxy that redirects connections from the servers' listen addresses to their public ones.
+    """Run a SOCKS 4 proxy that redirects connections from each server's listen address to its public address.
 
-    For elections, servers advertise the address that they listen on, and no other can be configured.
-    But only the public address leads through the links that faults cut.
+    For elections, ZooKeeper servers always advertise their listen address, and this cannot be configured.
+    But network faults affect only the traffic to the public address.
     """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

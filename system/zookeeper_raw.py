@@ -92,7 +92,7 @@ class Requests:
         return pack(">iqi", number, self.kazoo.last_zxid, error) + (b"" if error else bytes(pending.value))
 
     def _use_overrides(self) -> None:
-        """Have kazoo's requests go through the methods of this class, if a subclass overrides one."""
+        """Route kazoo's requests through `together`, `request`, `send` and `receive` if a subclass overrides one."""
         names = ("together", "request", "send", "receive")
         if any(getattr(type(self), name) is not vars(Requests)[name] for name in names):
             self.kazoo._call = self._through_methods
@@ -134,7 +134,7 @@ def new_node(key: str, value: object, mode: int) -> bytes:
 
 
 def lookup(name: str) -> Any:
-    """Return a name of this module, for programs that import it from `crosswind.system.zookeeper`."""
+    """Return this module's attribute `name`, for programs that import it from `crosswind.system.zookeeper`."""
     if name.startswith("_") or name not in globals():
         raise AttributeError(f"module 'crosswind.system.zookeeper' has no attribute {name!r}")
     return globals()[name]

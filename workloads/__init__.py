@@ -1,4 +1,4 @@
-"""Load: what clients do, drawn from a seed, and what their answers mean."""
+"""Workloads: each generates client operations from a seed, and interprets their results."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ _TEXT = (str, bytes, bytearray, memoryview)
 
 
 class ShapeError(Exception):
-    """A client's method returns something else than its workload expects. The message is one line."""
+    """Raised if a client method returns a value in an unexpected form. The message is one line."""
 
 
 def wrong_shape(method: str, answer: object, expected: str) -> ShapeError:
@@ -27,7 +27,7 @@ def wrong_shape(method: str, answer: object, expected: str) -> ShapeError:
 
 
 def plain(value: Any) -> Any:
-    """Return a copy of the value that JSON can hold. Paths, UUIDs, dates and the like become text."""
+    """Return a JSON-serializable copy of the value. Paths, UUIDs, dates and similar objects become strings."""
     if value is None or type(value) in (int, str, bool):
         return value
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
@@ -56,7 +56,7 @@ def _scalar(value: Any) -> Any:
 def number(value: Any) -> Any:
     """Convert a value that a client read into an integer, since many systems return integers as text.
 
-    Any other value was never written. It is returned unconverted, so that the checkers can report it.
+    Clients write only integers. Any other value is returned unconverted, so that the checkers can report it.
     """
     text = plain(value)
     if not isinstance(text, str):
@@ -69,7 +69,7 @@ def number(value: Any) -> Any:
 
 
 def one(method: str, answer: Any) -> Any:
-    """Return the single value that a method answered. Raises ShapeError for a row or a driver's object."""
+    """Return a client method's answer as a single value. Raises ShapeError if it is a row or a driver object."""
     if answer is None or type(answer) is int:
         return answer
     if type(answer) is not str and not _is_single(answer):

@@ -43,7 +43,7 @@ class Numbers:
 
 
 class Keys:
-    """An insertion-ordered set of keys, each a prefix and a number. `first` is the smallest possible number."""
+    """An insertion-ordered set of keys. Each key is `prefix` followed by a number that is at least `first`."""
 
     def __init__(self, prefix: str, first: int = 0) -> None:
         self._prefix, self._first = prefix, first

@@ -44,7 +44,7 @@ class DeletedKeys:
         return "write", [key, self._make(rng)]
 
     def acknowledged(self, f: str, key: str) -> None:
-        """Note a write or a delete of any key."""
+        """Record that the write or delete `f` was acknowledged. Ignore keys that this object did not create."""
         if f == "write" and key in self._drawn:
             self._waiting.append(key)
         elif f == "delete" and key in self._waiting:

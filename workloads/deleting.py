@@ -31,8 +31,8 @@ class Deleting(Workload):
 
     @abstractmethod
     async def write_spare(self, client: Any) -> Value:
-        """Write a new spare key or element, and return it."""
+        """Write a new key or element that is used only to test the client's delete method, and return it."""
 
     @abstractmethod
     async def has_spare(self, client: Any, spare: Value) -> bool:
-        """Return whether a read finds anything of a spare key or element."""
+        """Return whether a read still finds `spare`, a key or element that `write_spare` returned."""

@@ -1,4 +1,4 @@
-"""Draws reads, writes and compare-and-sets for any workload of registers, whatever the type of their values."""
+"""Generates random reads, writes and compare-and-sets for register workloads with values of any type."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ class DrawnRegisters:
     keys:    how many registers are in use at a time; None for the default
     without: operations that are never drawn
 
-    misses_empty:  whether some compare-and-sets expect a value in a register that has none
-    never_written: the values that these expect, which must be numbers
+    misses_empty:  whether some compare-and-sets on an empty register expect a value, so that they must fail
+    never_written: the values that those compare-and-sets expect. They must be numbers
     """
 
     def __init__(
@@ -80,7 +80,7 @@ class DrawnRegisters:
         return self.draw_for(key, f, rng)
 
     def draw_for(self, key: str, f: str, rng: Random) -> tuple[str, Value]:
-        """Draw the values of one operation on a live register."""
+        """Return an operation of type `f` on the register `key`, with random arguments. The register must be in use."""
         seen = self._known.get(key, _UNSEEN).seen
         self.keys.use(key)
         if key not in self.keys:
@@ -98,11 +98,11 @@ class DrawnRegisters:
         return f, [key, [expected, new]]
 
     def note(self, key: str, value: Value, at: int) -> None:
-        """Remember a value that a register held, unless a later one is known. `at` is a number that grows with time."""
+        """Record that the register held `value` at the logical time `at`, unless a more recent value is known."""
         register = self._known.get(key, _UNSEEN)
         if key in self.keys and at >= register.seen_at:
             self._known[key] = _Register([*register.seen[-3:], value], at)
 
     def refused(self, key: str) -> None:
-        """Stop counting a refused operation as a use of its key."""
+        """Decrement the key's use count, because an operation on the key was refused."""
         self.keys.refund(key)

@@ -38,13 +38,13 @@ class KeySpace:
         return int(key.removeprefix(self._prefix))
 
     def aside(self) -> str:
-        """Return a new key that counts as written, but is never added to the keys in use (`live`)."""
+        """Return a new key. It is added to `written` but never to `live`, so regular operations do not use it."""
         self.written.add(key := f"{self._prefix}{self._next}")
         self._next += 1
         return key
 
     def use(self, key: str) -> None:
-        """Count a use of a live key."""
+        """Increment the use count of a key that is in use."""
         self._uses[key] += 1
         if self._uses[key] == self._most_uses:
             del self._uses[key]
@@ -54,10 +54,10 @@ class KeySpace:
             self._next += 1
 
     def refund(self, key: str) -> None:
-        """Stop counting a use of a key, because the operation was refused.
+        """Decrement the key's use count, because an operation on the key was refused.
 
-        Otherwise keys would be retired within seconds while no node serves, and no later read could show what became
-        of their values.
+        Otherwise keys would be retired within seconds while the system is unavailable, and no later read could show
+        what happened to their values.
         """
         if key in self._uses:
             self._uses[key] -= 1
@@ -74,13 +74,13 @@ class Keyed(Workload):
 
     @abstractmethod
     def write_of(self, key: str, rng: Random) -> tuple[str, Value]:
-        """Draw a write to a live key."""
+        """Return a random write operation for `key`, which must be in use."""
 
     def read_of(self, key: str) -> tuple[str, Value]:
         return "read", [key, None]
 
     def key_of(self, write: Value) -> str:
-        """Return a key that the operation `write` changes, given the operation's value."""
+        """Return a key that a write operation changes. `write` is the value of that operation."""
         return str(write[0])
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:

@@ -180,7 +180,7 @@ class Logs(Workload):
     def _note(self, done: list[list[Any]], consumer: _Consumer) -> None:
         """Record which values are stored, and which values the consumer group has received.
 
-        The group's final reads use these sets to know which values to wait for.
+        The group's final reads wait for the stored values that the group has not received yet.
         """
         for step in done if self.competing_consumers else ():
             if step[0] == "send":
@@ -227,9 +227,9 @@ class Logs(Workload):
         consumer.must_seek = has_records and not consumer.member
 
     async def _rebalance_at_times(self) -> None:
-        """Now and then, ask a member to leave the group.
+        """Occasionally trigger a rebalance by asking one member to leave the consumer group.
 
-        The calling member waits meanwhile between its poll and its commit, so that the commit may be stale.
+        Meanwhile the calling member sleeps between its poll and its commit, so that its commit may become stale.
         """
         polls = self._group_polls = self._group_polls + 1
         if polls % REBALANCE_EVERY == 0 or (
@@ -239,7 +239,10 @@ class Logs(Workload):
             await asyncio.sleep(STALE_S if "commit" in self._has else 0)
 
     async def _move_on(self, client: Any, consumer: _Consumer, *, has_records: bool) -> None:
-        """After a commit, close a member if one was asked to leave. Make an assigned consumer seek now and then."""
+        """Update the consumer after a commit.
+
+        Close a group member if a rebalance was requested. Make a consumer with assigned partitions seek occasionally.
+        """
         if consumer.member and self._one_must_leave:
             self._one_must_leave = False
             await client.close()
@@ -256,8 +259,8 @@ class Logs(Workload):
     def drains(self, *, first: bool) -> Sequence[Drain]:
         """Return the final reads, which poll every partition from its start up to a marker record.
 
-        A marker is sent after all other records. If `first` is true, these reads also send the markers, and let the
-        consumer group catch up.
+        A marker is sent after all other records. If `first` is true, the final reads also send the markers, and the
+        consumer group polls up to the markers too.
         """
         self.long_drain_s = self._values / RECORDS_A_SECOND
         everything = "assign", {str(key): 0 for key in PARTITIONS}
@@ -301,10 +304,10 @@ class Logs(Workload):
             yield from self._await_redeliveries(now_s)
 
     def _await_redeliveries(self, now_s: Callable[[], float]) -> Reads:
-        """Poll until the group has received every stored record, or until no missing record arrives for `catch_up_s`.
+        """Poll until the group has received every stored record. Give up after `catch_up_s` seconds without progress.
 
-        The checker judges any records that are still missing. The wait is needed since a record that a competing
-        consumer took and never acknowledged is redelivered only after a timeout, later than the marker records.
+        The checker judges any records that are still missing. A competing consumer may have taken a record without
+        acknowledging it. Such a record is redelivered only after a timeout, so it can arrive after the marker records.
         """
         owed = self._stored - self._got
         heard_s = asked_s = now_s()
@@ -333,7 +336,7 @@ def _offset(answer: Any) -> int | None:
 
 
 def _records(answer: Any) -> Records:
-    """Return what a poll answered, by partition."""
+    """Convert the result of a client's `poll` into {partition: [[offset, value], …]}."""
     records: Records = {}
     try:
         rows = answer or ()

@@ -19,10 +19,11 @@ _RELEASES = {"acquire": "release", "lock": "unlock"}
 
 
 class OwnWorkload(Workload):
-    """A user's object as a workload. Every operation that it draws is carried out, so it may keep state.
+    """An adapter for a user-defined workload. Every drawn operation is executed, so the user's object may keep state.
 
-    `on_new_client` and `on_answer` get a client's state. So do `draw` and `final_reads`, if they need a `client`.
-    methods: those of the system's client
+    `on_new_client` and `on_answer` receive a per-client state object. `draw` and `final_reads` receive it too if they
+    require a `client` argument.
+    methods: the method names of the system's client
     """
 
     use = finds = proves = write = ""
@@ -135,7 +136,7 @@ class OwnWorkload(Workload):
 
 
 def _takes_client(method: object) -> bool:
-    """Return whether a method needs an argument `client`."""
+    """Return whether a method has a required parameter named `client`."""
     try:
         parameter = inspect.signature(method).parameters.get("client") if callable(method) else None
     except ValueError:  # a built-in one

@@ -1,4 +1,4 @@
-"""A queue: what was put in comes out once. At the end it is emptied."""
+"""A queue workload: each enqueued element should be dequeued once. The queue is drained at the end."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a workload keeps for each client, from its first operation until its connection is closed."""
+"""Per-client state of a workload. It lasts from a client's first operation until its connection is closed."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ State = TypeVar("State")
 
 
 class Sessions(Generic[State]):
-    """The state of each client. After a failure the harness constructs the client anew, and its state begins anew.
+    """The state of each client. After a failure, the harness recreates the client, and the client's state is reset.
 
-    begin: returns a new client's state, and the operations that it must do before any other
+    begin: a function that returns a new client's state and its setup operations
     """
 
     def __init__(self, begin: Callable[[Origin], tuple[State, Iterable[Operation]]]) -> None:
@@ -23,7 +23,7 @@ class Sessions(Generic[State]):
         self._sessions: WeakKeyDictionary[Any, tuple[State, deque[Operation]]] = WeakKeyDictionary()
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
-        """Return the next operation that the client must do before any other. Call it once for each operation."""
+        """Return the client's next setup operation, or None if none is left. Call this once before each operation."""
         if client not in self._sessions or not client.connected:
             state, steps = self._begin(origin)
             self._sessions[client] = state, deque(steps)

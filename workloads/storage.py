@@ -1,4 +1,4 @@
-"""Objects that workers put, get and conditionally put: each is a register, whose values are its ETags."""
+"""A workload in which workers put, get and conditionally put objects. Each object is a register holding an ETag."""
 
 from __future__ import annotations
 

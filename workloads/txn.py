@@ -70,7 +70,7 @@ class Transactions(Keyed):
 
 
 def answered(method: str, asked: Value, done: Any, read: str) -> list[Any]:
-    """Return the answer of each micro-operation. Raises ShapeError if they do not match the request.
+    """Return the result of each micro-operation in `done`. Raises ShapeError if `done` does not match `asked`.
 
     read: the name of what a read returns, for the error message
     """

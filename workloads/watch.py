@@ -28,7 +28,7 @@ Batches = list[dict[str, Any]]
 
 @dataclass(slots=True)
 class _Watcher:
-    """One client's subscription. `position` is that of the next event that it expects."""
+    """One client's subscription. `position` is the position of the next expected event."""
 
     position: int
     subscribed: bool = False
@@ -126,7 +126,10 @@ class Watches(Workload):
         return self._watchers[client]
 
     async def _poll(self, client: Any, watcher: _Watcher, batches: Batches) -> list[list[Any]]:
-        """Poll once, subscribing first if needed. Add the events to their subscription's batch, and return them."""
+        """Poll once, and return the events. Also add them to the last batch in `batches`.
+
+        If the client is not subscribed, subscribe first and start a new batch.
+        """
         if not (batches and watcher.subscribed):
             batches.append({"from": watcher.position, "events": []})
         try:
@@ -149,7 +152,7 @@ class Watches(Workload):
         return events
 
     async def _follow(self, client: Any, watcher: _Watcher, batches: Batches) -> bool:
-        """Poll up to the newest known event. Return False if no event arrives for `catch_up_s` before that."""
+        """Poll until the newest known event arrives. Return False after `catch_up_s` seconds without any event."""
         now_s = asyncio.get_running_loop().time
         newest, heard_s = self._newest, now_s()
         while watcher.position <= newest:

@@ -1,4 +1,4 @@
-"""What a workload is: it draws operations from a seed and carries them out with a client's methods."""
+"""The interface of a workload, which generates operations from a seed and executes them with a client's methods."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ class Stalled(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """The purpose of a client: it generates the load, does the final reads, or runs a few operations outside both.
+    """The purpose of a client: generating the load, doing the final reads, or neither.
 
-    An example of the last kind is the rehearsal.
+    A client of the last kind runs only a few operations, for example in the rehearsal before the load.
     """
 
     process: int
@@ -74,23 +74,23 @@ class Workload(Protocol):
 
     Each workload has a file in this package and a line in workloads.WORKLOADS. One object serves one run.
 
-    use, finds, proves: what it is for, what it finds, and what a "yes" means: for docs/workloads.md
+    use, finds, proves: texts for docs/workloads.md: its purpose, the bugs it finds, and what a pass means
     methods:  what a system's client must offer; a system with such a client can be tested with this workload
-    optional: methods that are used if they are there
-    answers:  the methods whose result counts
-    declines: errors of failed operations that are ordinary answers of a node that serves
-    write:    the operation that changes something and is possible at any time; "": any
-    model:    what its histories are judged as (checkers.judging.JUDGES)
-    model_options: options of that judge
-    checkers: names (checkers.CHECKERS) of what judges them instead or besides, if any
-    role:     that of the nodes which handle its operations; "": those that the system names for clients
-    beside:   with such a role, a workload whose writes keep the usual nodes at work
-    needs:    the capabilities a cluster must offer, of nemesis.nemesis.CAPABILITIES
+    optional: methods that are used only if the client has them
+    answers:  the methods whose return value is used
+    declines: the errors of failed operations that are normal answers from a healthy node
+    write:    an operation that changes data and is possible at any time; "" means any operation
+    model:    the model against which its histories are checked (checkers.judging.JUDGES)
+    model_options: options for that check
+    checkers: the names of checkers (checkers.CHECKERS) that run instead of that check, or in addition to it
+    role:     the role of the nodes that handle its operations; "" means the system's usual nodes for clients
+    beside:   if `role` is set, a second workload whose writes keep the usual nodes busy
+    needs:    the capabilities (nemesis.nemesis.CAPABILITIES) that the cluster must support
     threaded: whether it needs no event loop: `call` awaits only the client. The threads of blocking clients then
               run it, one at a time between two awaits, which is several times as fast
-    long_read_s: how much longer than other operations a final read may take by now
-    long_drain_s: how much longer than usual a drain may take by now
-    local:    operations that a client may answer from its own memory, so that they prove no service
+    long_read_s: the extra time that a final read may currently take, compared with other operations
+    long_drain_s: the extra time that a drain may currently take
+    local:    operations that a client may answer from its own memory, and that do not show that a node serves
     has_keys, has_large_values: whether it uses the fields of a Shape, and `keys`
     """
 
@@ -118,7 +118,7 @@ class Workload(Protocol):
 
     @property
     def operations(self) -> tuple[str, ...]:
-        """Return the names that `draw` may return as f, in an order in which each can succeed."""
+        """Return the operation names that `draw` can return, in an order in which each operation can succeed."""
 
     def __init__(self, keys: int | None = None, without: Collection[str] = ()) -> None:
         """Create the workload for one run.
@@ -135,7 +135,7 @@ class Workload(Protocol):
         return
 
     def draw(self, rng: Random, *, reads_only: bool = False) -> tuple[str, Value]:
-        """Return the next operation's (f, value). Written values are unique in a run."""
+        """Return the next operation as (name, value). Written values are unique in a run."""
 
     def first(self, client: Any, origin: Origin) -> Operation | None:
         """Return an operation that this client must do before its next one, such as a new client's setup; or None.
@@ -149,13 +149,13 @@ class Workload(Protocol):
         return self.draw(rng, reads_only=reads_only)
 
     def recorded(self, value: Value) -> Value:
-        """Return a drawn value as the history records it."""
+        """Convert an operation's value into the form that is stored in the history."""
         return value
 
     async def call(self, client: Any, f: str, value: Value) -> Value:
-        """Carry out an operation, and return its completion's value.
+        """Execute the operation named `f`, and return the value to record for its completion.
 
-        Raises Fail if it changed nothing. Any other exception comes from the client.
+        Raises Fail if the operation changed nothing. Any other exception comes from the client.
         """
 
     def last(self, client: Any) -> tuple[str, Value] | None:
@@ -163,10 +163,10 @@ class Workload(Protocol):
         return None
 
     def final_reads(self) -> Sequence[tuple[str, Value]]:
-        """Return reads of everything that was ever written to. They run after the last fault is healed."""
+        """Return read operations that cover all data ever written. They run after the last fault is healed."""
 
     def drains(self, *, first: bool) -> Sequence[Drain]:
-        """Return the drains: final reads that continue until they are done, each with a client of its own.
+        """Return the drains. A drain is a sequence of final reads that has its own client and runs until it is done.
 
         first: true in the first round, whose clients may use any node. A second round then runs at each serving node
         """
@@ -177,9 +177,9 @@ class Workload(Protocol):
         return next(iter(self.final_reads()), None)
 
     def is_foreign(self, answer: Value) -> bool:
-        """Return whether the answer of a probe lists something that this workload has never written."""
+        """Return whether the result of a `probe` read contains data that this workload never wrote."""
         return False
 
     def is_complete(self, answer: Value) -> bool:
-        """Return False if a final read lacks elements that may still come, so that it is repeated."""
+        """Return False if a final read lacks elements that may still arrive. The read is then repeated."""
         return True

@@ -89,10 +89,10 @@ class Conversation:
             raise AttemptRefusedError(said) from None
 
     async def _dialled(self) -> grpc.aio.Channel:
-        """Return the gRPC channel. Open a new channel if there is none, or if the last one has failed.
+        """Return the gRPC channel. Open a new channel if there is none, or if the current channel has failed.
 
-        A failed channel stays in TRANSIENT_FAILURE until a connection succeeds. On such a channel, an attempt could not
-        tell a failure of its own connection from the earlier failure.
+        A failed channel stays in TRANSIENT_FAILURE until a connection succeeds. If it were reused, a new connection
+        failure could not be distinguished from the earlier failure.
         """
         if self._channel and self._channel.get_state() is _FAILED:
             await self._channel.close()
@@ -136,16 +136,16 @@ class Course:
         self.node = first
 
     def after(self, leader: str = "") -> str:
-        """Return the node to ask next."""
+        """Return the node to ask next: `leader` if it is another known node, otherwise the next node in the list."""
         if leader in self._nodes and leader != self.node:
             return leader
         return self._nodes[(self._nodes.index(self.node) + 1) % len(self._nodes)]
 
     async def turn(self, leader: str = "") -> None:
-        """Switch to the named leader, or else to the next node.
+        """Switch to the node `leader` if it is given, or else to the next node in the list.
 
-        Sleep after each round through all nodes, longer each time. The reason is that right after an election, nodes
-        may name no leader, or may name each other.
+        Sleep after each full round of the nodes, with a growing delay. Right after an election, the nodes may know no
+        leader, or may redirect to each other.
         """
         self.node = self.after(leader)
         self._turns += 1

@@ -133,7 +133,7 @@ class Client:
     async def open(self, deadline_s: float) -> None:
         """Open the session at the leader, even if the client is pinned, since sessions belong to the cluster.
 
-        Raises Unresolved if no leader opened it in time, Refused if every node would refuse.
+        Raises Unresolved if no leader opens the session in time, and Refused if the refusal is permanent.
         """
         message = pb.OpenSessionRequest(cluster_id=self._cluster_id, client_id=self._client_id)
         until = _now_s() + deadline_s
@@ -161,10 +161,11 @@ class Client:
     async def submit(self, request: Request, *, ask_twice: bool = False) -> Answer:
         """Send a request and return its answer. Raises Refused or Unresolved.
 
-        After Unresolved the client may go on: that command takes effect before the next successful one, or never.
+        The client stays usable after Unresolved. The unresolved command takes effect before the next successful
+        command, or never.
 
-        ask_twice: after the answer, send the command before this one and then this one again, as if copies
-                   had been late, and return the last answer; no effect on a Read
+        ask_twice: simulate delayed duplicates. After the answer, resend the previous command and then this command,
+                   and return the last answer. This has no effect on a Read
         """
         until = self._until()
         if isinstance(request, Read):
@@ -199,7 +200,7 @@ class Client:
             await conversation.close()
 
     def _command(self, request: Append | Put | CompareAndSet) -> tuple[str, Any]:
-        """Return (method, message) for the request with the current sequence number."""
+        """Return the gRPC method name and message for a request. The message carries the current sequence number."""
         common: dict[str, Any] = {
             "cluster_id": self._cluster_id,
             "command": pb.Command(client_id=self._client_id, sequence=self._sequence),
@@ -215,7 +216,7 @@ class Client:
                 return "CompareAndSet", pb.CompareAndSetRequest(**common, expected=expected)
 
     async def _resolve(self, method: str, message: Any, until: float) -> Answer:
-        """Ask one node after the other, as long as each attempt definitely had no effect."""
+        """Send the message and return the answer. Try another node only if the attempt definitely had no effect."""
         course = self._course()
         while True:
             try:
@@ -237,7 +238,7 @@ class Client:
     async def _ask_again(self, method: str, message: Any, until: float) -> list[str]:
         """Retry a command whose outcome is unknown, and return a description of each retry's result.
 
-        The first attempt stays unresolved, whatever the retries return.
+        The outcome of the first attempt stays unknown, regardless of the retries' results.
         """
         said: list[str] = []
         while len(said) < ATTEMPTS - 1 and _now_s() < until:

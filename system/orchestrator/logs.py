@@ -21,7 +21,7 @@ _OWN_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asct
 
 
 class JsonFormatter(logging.Formatter):
-    """Formats a record as a line of JSON. context: returns further fields, called for each line."""
+    """A log formatter that writes one line of JSON per record. `context()` returns extra fields for each line."""
 
     def __init__(self, node: str, context: Callable[[], Mapping[str, object]] = dict) -> None:
         super().__init__()
@@ -56,7 +56,7 @@ def configure(node: str, level: str, context: Callable[[], Mapping[str, object]]
 
 
 def _is_worth_a_line(record: logging.LogRecord) -> bool:
-    """Return False for the record of a malformed HTTP request. Any caller could fill the log with such tracebacks."""
+    """Return False if the log record is about a malformed HTTP request, since any caller could flood the log."""
     from aiohttp.http_exceptions import HttpProcessingError
 
     return record.exc_info is None or not isinstance(record.exc_info[1], HttpProcessingError)

@@ -1,4 +1,4 @@
-"""The client for objects, which workers put and get. It reports outcomes like the client in client.py."""
+"""A client that asks workers to put and get stored objects. It reports outcomes like the client in client.py."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests for objects and their answers. Workloads draw them without importing gRPC."""
+"""Request and answer types for stored objects. Workloads can create them without importing gRPC."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from crosswind.system.orchestrator.object_content import content, md5
 
 @dataclass(frozen=True, slots=True)
 class PutObject:
-    """Put content(number, size_bytes) unconditionally."""
+    """A request to write an object unconditionally. The body is `content(number, size_bytes)`."""
 
     key: str
     number: int
@@ -19,7 +19,10 @@ class PutObject:
 
 @dataclass(frozen=True, slots=True)
 class ReplaceObject:
-    """Put content(number, size_bytes) if the object's ETag is `expected`, or if there is no object (None)."""
+    """A request to write an object only if its ETag is `expected`. None means that the object must not exist.
+
+    The body is `content(number, size_bytes)`.
+    """
 
     key: str
     expected: str | None
@@ -52,5 +55,5 @@ class ObjectAnswer:
 
 
 def expected_etag(request: PutObject | ReplaceObject) -> str:
-    """Return the ETag that a correct store gives the object."""
+    """Return the ETag that the object should have after this request has written it."""
     return md5(content(request.number, request.size_bytes))

@@ -9,7 +9,7 @@ from crosswind.system.orchestrator.client import Append, CompareAndSet, Put, Rea
 
 
 class Carrier(Protocol):
-    """A client of the control plane or of the workers, wherever it runs."""
+    """The interface of a client that sends requests to the control plane or the workers, wherever the client runs."""
 
     async def open(self, deadline_s: float) -> None: ...
     async def submit(self, request: Any, *, ask_twice: bool = False) -> Any: ...
@@ -17,10 +17,10 @@ class Carrier(Protocol):
 
 
 class Operations:
-    """Translates operations into requests.
+    """An adapter that translates workload operations into requests.
 
-    node, index: the node that answered last, and the log index that the operation took; None: not known
-    ask_twice: send each command again once it is answered (client.py: submit)
+    node, index: the node that answered the last operation, and that operation's log index; None if unknown
+    ask_twice: whether to resend each command after its answer (see `submit` in client.py)
     """
 
     uncertain: tuple[type[Exception], ...] = (Unresolved,)

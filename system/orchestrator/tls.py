@@ -34,7 +34,7 @@ TLS_OPTIONS = {"grpc.min_reconnect_backoff_ms": 1000}
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """The certificate of this process with its key, and that of the authority, which signed all of them."""
+    """The TLS credentials of a process: its certificate, its private key, and the certificate of the signing CA."""
 
     authority: bytes
     key: bytes
@@ -42,7 +42,7 @@ class Tls:
 
 
 def tls_from_env(env: Mapping[str, str], role: Role) -> Tls | None:
-    """Read the files of this role in TLS_DIR. Return None if that is not set. Raises SettingError."""
+    """Load the role's TLS credentials from TLS_DIR. Return None if TLS_DIR is not set. Raises SettingError."""
     text = env.get("TLS_DIR")
     if not text:
         return None
@@ -80,7 +80,7 @@ def _shake_hands(authority: Path, key: Path, certificate: Path, role: Role) -> N
 
 
 def connect(address: str, server: Role, tls: Tls | None) -> grpc.aio.Channel:
-    """Return a channel to a server of this role."""
+    """Return a gRPC channel to `address`. `server` is the role that the server is expected to have."""
     if tls is None:
         return grpc.aio.insecure_channel(address, options=CHANNEL_OPTIONS)
     credentials = grpc.ssl_channel_credentials(tls.authority, tls.key, tls.certificate)

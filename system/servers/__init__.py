@@ -1,4 +1,4 @@
-"""Ready-made roles, one file each: real servers that Crosswind starts, and one that runs already."""
+"""Predefined roles, one per file: real servers that Crosswind starts, and `External` for a running server."""
 
 from crosswind.system.servers.external import External
 from crosswind.system.servers.kafka import Kafka

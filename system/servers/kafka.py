@@ -118,7 +118,7 @@ class Partition(NamedTuple):
 
 
 def requirements(home: str | Path = "") -> dict[str, str]:
-    """Return {program or file that a broker needs: the command that installs it}, for use as `requires`."""
+    """Return a mapping from each program or file that a broker needs to its install command. Use it as `requires`."""
     libs = _libs(home)
     jar = max(libs.glob("kafka_2*.jar"), default=libs / f"kafka_2.13-{_VERSION}.jar")
     maven = "" if shutil.which("mvn") else "apt install maven && "
@@ -127,7 +127,7 @@ def requirements(home: str | Path = "") -> dict[str, str]:
 
 
 def server(node: Node, settings: Mapping[str, object], home: str | Path = "") -> Start:
-    """Return how to start a node that is both broker and controller, with short timeouts and these settings."""
+    """Return how to start a node that is both broker and controller. It uses short timeouts and `settings`."""
     java = [*_JAVA, f"-Djava.io.tmpdir={node.directory}", "-cp", _libs(home) / "*"]
     lines = [f"{name}={value}\n" for name, value in {**_SETTINGS, **settings}.items()]
     return Start(

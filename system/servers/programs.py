@@ -1,4 +1,4 @@
-"""What the ready-made roles share."""
+"""Helper functions shared by the predefined server roles."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ ANSWER_S = 2.0
 
 
 def find_program(*names: str, also_in: tuple[str, ...] = ()) -> Path:
-    """Return the first of these programs on PATH or in other folders. If there is none, return the first name."""
+    """Search PATH and then `also_in`, and return the path of the first of `names` found, or `names[0]` if none is."""
     path = os.pathsep.join([*os.get_exec_path(), *also_in])
     return Path(next(filter(None, (shutil.which(name, path=path) for name in names)), names[0]))
 
@@ -28,7 +28,7 @@ def answers_ok(address: str, path: str) -> bool:
 
 
 def installed_at(package: str) -> Path:
-    """Return the folder into which our suggested install command puts a missing server."""
+    """Return the directory in which the install command suggested by Crosswind installs `package`."""
     return Path(f"~/.local/share/crosswind/{package}").expanduser()
 
 

@@ -28,7 +28,7 @@ _VARIABLES = ("PG", "MYSQL", "MARIADB", "TZ", "UMASK", "LC_", "LANG")
 
 
 def copying(setup: Sequence[object], server: Path, settings: object) -> Sequence[object]:
-    """Return a setup command that creates the folder `data` like `setup`, but copies a template if one exists.
+    """Wrap the command `setup`, which creates the directory `data`, so that it reuses a cached copy if one exists.
 
     server:   the server's program, whose file identifies its version
     settings: everything else that the data depends on

@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Background:
-    """The running tasks. on_crash: gets the exception if one fails."""
+    """A set of running background tasks. If a task fails, `on_crash` is called with the exception."""
 
     def __init__(self, on_crash: Callable[[BaseException], None]) -> None:
         self._on_crash = on_crash

@@ -33,7 +33,7 @@ _KINDS_BACK = {number: kind for kind, number in _KINDS.items()}
 
 
 class BadMessageError(ValueError):
-    """No correct peer sends this message. The text says why."""
+    """Raised for a Raft message that a correct peer would never send. The error text gives the reason."""
 
 
 def vote_to_wire(message: RequestVote, cluster_id: str) -> raft_pb2.RequestVoteRequest:
@@ -59,7 +59,7 @@ def vote_reply_to_wire(message: RequestVoteReply) -> raft_pb2.RequestVoteRespons
 
 
 def vote_reply_from_wire(wire: raft_pb2.RequestVoteResponse, pre_vote: bool) -> RequestVoteReply:
-    """Decode the reply to a vote request. pre_vote: that field of the request which this reply answers"""
+    """Decode the reply to a vote request. `pre_vote` says whether the request was a pre-vote."""
     _check_numbers(wire.term)
     return RequestVoteReply(wire.term, wire.vote_granted, pre_vote)
 
@@ -153,7 +153,7 @@ def snapshot_to_wire(message: InstallSnapshot, cluster_id: str) -> Iterator[raft
 
 
 def snapshot_from_wire(first: raft_pb2.InstallSnapshotRequest, data: bytes) -> InstallSnapshot:
-    """Decode a snapshot. first: the first message of its stream. data: the joined data of all messages"""
+    """Decode a snapshot from a gRPC stream, given the `first` message and the concatenated `data` of all messages."""
     _check_numbers(first.term, first.last_index, first.last_term)
     if len(data) != first.size_bytes:
         raise BadMessageError(f"the snapshot has {len(data)} bytes, expected {first.size_bytes}")

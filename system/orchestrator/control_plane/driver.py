@@ -83,7 +83,7 @@ class Driver:
         self._loop.call_soon_threadsafe(self.take_in, lambda _: self.replica.on_snapshot(snapshot))
 
     async def submit(self, kind: EntryKind, command: bytes) -> Outcome:
-        """Propose a command and return its outcome. If the caller is cancelled, it may still take effect."""
+        """Propose a command and return its outcome. The command may take effect even if the caller is cancelled."""
         answer: asyncio.Future[Outcome] = self._loop.create_future()
 
         def append(now_ns: int) -> None:
@@ -98,7 +98,7 @@ class Driver:
         return await answer
 
     async def read(self, query: Query) -> ReadOutcome:
-        """Return the result of a linearizable read. query: gets the state machine and its applied index."""
+        """Do a linearizable read by calling `query(state_machine, applied_index)`, and return the outcome."""
         answer: asyncio.Future[ReadOutcome] = self._loop.create_future()
         self._linger(lambda now_ns: self.replica.read(now_ns, query, partial(_settle, answer)))
         return await answer
@@ -106,7 +106,7 @@ class Driver:
     def _linger(self, hand_over: Callable[[int], None]) -> None:
         """Delay a request by up to LINGER_S, so that later requests can join the same batch.
 
-        The request cannot wait inside the replica, since the next acknowledgement would flush it alone.
+        The request waits here, since inside the replica the next acknowledgement would flush it before others join.
         """
         if not self._lingering:
             self._loop.call_later(LINGER_S, self._end_linger)
@@ -122,7 +122,7 @@ class Driver:
         self.take_in(hand_over)
 
     def take_in(self, hand_over: Callable[[int], None]) -> None:
-        """Call hand_over(now_ns), which gives the replica an input, and flush soon after."""
+        """Pass an input to the replica by calling `hand_over(now_ns)`, then schedule a flush."""
         if self._stopped:
             return
         try:

@@ -8,11 +8,11 @@ from crosswind.system.orchestrator.raft.node import RaftNode, State
 
 
 class ElectionClock:
-    """Observes a node after each flush.
+    """A timer for elections. It inspects the Raft node after each flush.
 
-    on_won: called when the node has become leader, with two durations in seconds:
-        since its first pre-vote after it last followed a leader;
-        since it last heard from a leader or led itself, None if that never happened in this boot
+    on_won: called when the node becomes leader, with two durations in seconds:
+        the time since the node started campaigning, which is its first pre-vote after losing a leader;
+        the time since the node last heard from a leader or was leader, or None if neither happened since it started
     """
 
     def __init__(self, on_won: Callable[[float, float | None], None]) -> None:

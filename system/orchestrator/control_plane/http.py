@@ -19,7 +19,7 @@ READ_TIMEOUT_S = 0.8
 
 
 class HttpServer:
-    """A node's HTTP server. peers: {node id: gRPC address}, from which it names the leader's address"""
+    """A node's HTTP server. `peers` maps node ids to gRPC addresses, and is used to report the leader's address."""
 
     def __init__(
         self, driver: Driver, registry: Registry, metrics: Metrics, peers: Mapping[str, str]

@@ -88,7 +88,7 @@ def main() -> int:
 
 
 class NodeProcess:
-    """All parts of a node, around one replica."""
+    """A complete control-plane node: one replica and all the components that it needs."""
 
     def __init__(self, config: Config, wal: Wal, events: EventFile) -> None:
         self._config, self._wal, self._events = config, wal, events
@@ -233,7 +233,7 @@ def _end() -> NoReturn:
 
 
 def _on_loop_error(_loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Log an error that a library left to the event loop. Errors of the node's own tasks go to _die."""
+    """Log an unhandled error that a library reported to the event loop. `_die` handles errors of the node's tasks."""
     log.error("event loop: %s", context.get("message"), exc_info=context.get("exception"))
 
 

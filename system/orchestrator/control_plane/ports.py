@@ -40,13 +40,14 @@ class Reporter(Protocol):
         """Return a command if one is due. A leader calls this method at least once per Raft heartbeat interval."""
 
     def note_applied(self) -> None:
-        """React after the state machine has applied entries or a snapshot. Every node calls this."""
+        """Handle a change of the state machine, after it has applied entries or a snapshot. Called on every node."""
 
 
 class EventLog(Protocol):
     def write(self, event: str, **fields: Any) -> None:
-        """Add an event (docs/event-log.md). The event log itself adds `v node boot seq time_ns`, and
-        `pid cluster shares_silence` for the `boot` event, since the replica does not know them."""
+        """Add an event (docs/event-log.md). The log adds the fields `v`, `node`, `boot`, `seq` and `time_ns`.
+        To a `boot` event it also adds `pid`, `cluster` and `shares_silence`. The replica does not know these values.
+        """
 
     def flush(self) -> None:
-        """Hand the events to the kernel. The replica calls this before any message or answer leaves."""
+        """Write buffered events to the operating system. The replica calls this before it sends a message or answer."""

@@ -15,7 +15,7 @@ MISSED_HEARTBEATS = 3
 
 @dataclass(frozen=True, slots=True)
 class WorkerView:
-    """One worker. last_seen_s: seconds since its last heartbeat to this leader, None if there was none."""
+    """A worker's status. `last_seen_s` is the age in seconds of its last heartbeat to this leader, or None."""
 
     id: str
     address: str
@@ -24,7 +24,7 @@ class WorkerView:
     last_seen_s: float | None
 
     def to_json(self, now: datetime) -> dict[str, str | None]:
-        """Return the JSON of /cluster-state. now: the wall clock, from which last_seen is calculated."""
+        """Return the worker's JSON for /cluster-state. `last_seen` is computed from the wall-clock time `now`."""
         seen = None
         if self.last_seen_s is not None:
             seen = (now - timedelta(seconds=self.last_seen_s)).isoformat(timespec="milliseconds")

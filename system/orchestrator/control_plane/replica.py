@@ -1,5 +1,5 @@
-"""A replica: carries out what the Raft core asks for.
-It persists before it sends, and applies before it answers.
+"""A replica, which does the I/O that the Raft core requests.
+It persists records before it sends messages, and applies entries before it answers clients.
 
 Like the core it is synchronous and reads no clock. Its disk, transport and event log are arguments,
 so the same replica runs in a real process, behind asyncio, and in the simulator.
@@ -32,7 +32,10 @@ __all__ = ["Applied", "Lost", "NotLeader", "Outcome", "ReadDone", "ReadOutcome",
 
 @dataclass(frozen=True, slots=True)
 class NotLeader:
-    """The request had no effect and never will have one. leader_id: the leader, if known."""
+    """The outcome of a request to a node that is not the leader. The request will never take effect.
+
+    leader_id: the current leader, if known
+    """
 
     leader_id: str | None
 
@@ -44,7 +47,7 @@ class Lost:
 
 @dataclass(frozen=True, slots=True)
 class ReadDone:
-    """A completed read. value: the query's result, from the state after exactly the first `applied_index` entries"""
+    """A completed read. `value` is the query's result on the state with exactly `applied_index` entries applied."""
 
     value: Any
     applied_index: int
@@ -63,7 +66,7 @@ Query = Callable[[StateMachine, int], Any]
 class Status:
     """The state that a node may report to others.
 
-    It contains only what the event log also shows, so a crash cannot undo anything that was reported.
+    All of its values are already in the event log, so a crash cannot undo anything that was reported.
     """
 
     term: int
@@ -150,7 +153,7 @@ class Replica:
 
     @property
     def is_current(self) -> bool:
-        """Return whether this node leads and has applied all that earlier leaders committed."""
+        """Return whether this node is the leader and has applied all entries that earlier leaders committed."""
         return self.node.state is State.LEADER and self.applied_term == self.node.current_term
 
     def on_time(self, now_ns: int) -> None:
@@ -180,7 +183,7 @@ class Replica:
         self.node.on_durable(now_ns, mark)
 
     def on_snapshot(self, snapshot: Snapshot) -> None:
-        """Note that the snapshot which the disk was saving is now durable."""
+        """Handle the disk's notification that a snapshot is now durable."""
         self._saving = False
         if not self.node.needs(snapshot):
             self._prepared = None
@@ -196,7 +199,10 @@ class Replica:
             self._commands[index] = _PendingCommand(self.node.current_term, done)
 
     def read(self, now_ns: int, query: Query, done: Callable[[ReadOutcome], None]) -> None:
-        """Call `query(machine, applied_index)` on a state that holds every write acknowledged before."""
+        """Start a linearizable read. `done` is called with the outcome.
+
+        `query(machine, applied_index)` runs on a state that includes every write acknowledged before the read began.
+        """
         try:
             read_id = self.node.request_read(now_ns)
         except NotLeaderError as error:
@@ -276,7 +282,7 @@ class Replica:
         self._events.flush()
 
     def _note_events(self) -> None:
-        """Write the held events to the event log, except those that still wait for a record to become durable."""
+        """Write the buffered events to the event log. Keep an event buffered until its WAL records are durable."""
         durable = self.node.durable_mark
         held, self._held_events = self._held_events, []
         for event in held:
@@ -298,7 +304,7 @@ class Replica:
             self._on_transition(f"{self.node.config.node_id} transitioned from {old} to {new} (term {term})")
 
     def _apply_committed(self, now_ns: int) -> None:
-        """Apply committed entries and install a leader's snapshot, once the records that they wait for are durable."""
+        """Apply committed entries and install received snapshots, each only after its WAL records are durable."""
         durable = self.node.durable_mark
         due: list[LogEntry] = []
         while self._committed and self._committed[0].after <= durable:
@@ -324,7 +330,7 @@ class Replica:
         self.applied_index, self.applied_term = snapshot.index, snapshot.term
 
     def _save_snapshot(self) -> None:
-        """Save the snapshot that a leader sent, or take one if enough entries were applied since the last."""
+        """Save a snapshot received from the leader, or create a snapshot if the log has grown enough since the last."""
         received, self._received = self._received, None
         if received is not None and self.node.needs(received):
             self.save(received.index, received.term, lambda: self._prepare(received.data))
@@ -376,7 +382,7 @@ class Replica:
                 self._answer(pending.done, ReadDone(value, self.applied_index))
 
     def _give_up_lost_tenure(self) -> None:
-        """Answer every request that is pending from a term in which this node no longer leads."""
+        """Fail the requests that are still pending from a term in which this node has lost its leadership."""
         node = self.node
         tenure = node.current_term if node.state is State.LEADER else None
         # Without a change there may still be requests of a tenure that began and ended since the last flush.

@@ -1,4 +1,4 @@
-"""The requests of clients and workers: what each one asks of the replica, and what is answered.
+"""Translates the requests of clients and workers into calls of the replica, and the outcomes into responses.
 
 Nothing here depends on the transport. gRPC (service.py) and the simulator both do the same three steps: call
 `begin`, hand the result to the replica, and call `finish` with the replica's outcome.
@@ -57,7 +57,7 @@ _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The request is answered with this gRPC status. metadata: the trailing metadata."""
+    """An error response: a gRPC status, with optional trailing `metadata`."""
 
     code: grpc.StatusCode
     details: str
@@ -66,7 +66,7 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class Proposal:
-    """The request needs this entry committed and applied."""
+    """A log entry that must be committed and applied before a request can be answered."""
 
     kind: EntryKind
     command: bytes
@@ -74,7 +74,7 @@ class Proposal:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The request needs a linearizable read."""
+    """A linearizable read that must complete before a request can be answered."""
 
     query: Query
 
@@ -119,7 +119,10 @@ class Requests:
         self._redirects: dict[str | None, Refusal] = {}
 
     def begin(self, request: Any) -> Any:
-        """Return a Proposal or a Reading for the replica, or the answer: a response message or a Refusal."""
+        """Start handling a request.
+
+        Return a Proposal or a Reading if the replica must act first. Otherwise return a response message or a Refusal.
+        """
         problem = self._problem(request)
         if problem is not None:
             return Refusal(grpc.StatusCode.INVALID_ARGUMENT, problem)
@@ -137,7 +140,7 @@ class Requests:
         return Proposal(EntryKind.COMMAND, _encode(_command(request)).encode())
 
     def finish(self, request: Any, outcome: Outcome | ReadOutcome) -> Any:
-        """Return the answer: a response message or a Refusal."""
+        """Convert the replica's outcome for a request into a response message or a Refusal."""
         match outcome:
             case NotLeader(leader_id):
                 return self.redirect(leader_id)
@@ -159,7 +162,7 @@ class Requests:
         return _RESPONSES[type(request)](**applied.result)
 
     def redirect(self, leader_id: str | None) -> Refusal:
-        """Return the refusal of a node that does not lead. It promises that the request had no effect."""
+        """Return a Refusal that redirects the caller to the leader. It guarantees that the request had no effect."""
         if leader_id not in self._redirects:
             address = self._peers.get(leader_id or "", "")
             hint = pb.NotLeader(leader_id=leader_id or "", leader_address=address)
@@ -218,7 +221,7 @@ def _texts(message: Any) -> Iterator[tuple[str, str]]:
 
 
 def _command(request: Any) -> dict[str, Any]:
-    """Return the command as the state machine reads it."""
+    """Convert a gRPC request into a command dictionary for the state machine."""
     if isinstance(request, worker_pb2.RegisterWorkerRequest):
         return {
             "op": "register_worker",
@@ -239,7 +242,7 @@ def _command(request: Any) -> dict[str, Any]:
 
 
 def _reading(key: str) -> Query:
-    """Return the query for a read of this key. Its result is the response."""
+    """Return a query function that reads `key` from the state machine and returns a ReadResponse."""
 
     def query(machine: StateMachine, applied_index: int) -> pb.ReadResponse:
         return pb.ReadResponse(

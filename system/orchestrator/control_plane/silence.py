@@ -3,8 +3,8 @@
 As a result, a change of leader neither makes a live worker look offline nor hides a worker that is offline.
 
 The leader measures each worker's silence, and reports it through the log. The next leader continues from the last
-report. A worker cannot send a heartbeat while no node leads. So time without a leader never uses up the last heartbeat
-interval before the worker counts as offline.
+report. A worker cannot send a heartbeat while no node leads. So time without a leader never makes a worker count as
+offline: it is counted only up to one heartbeat interval before the limit.
 
 The leader reports after each heartbeat, every 2.5 s, and four times a second while it waits for a worker. A leader that
 has just restarted does not know how long it was down, and does not count that time.
@@ -27,9 +27,9 @@ STEP, SMALL_STEP = 0.5, 0.05
 
 
 class ReplicatedRegistry(Registry):
-    """A worker registry that takes over from the previous leader how long each worker has sent no heartbeat.
+    """A worker registry that replicates the time since each worker's last heartbeat, so a new leader knows it too.
 
-    It installs itself as the replica's `reporter`.
+    The registry installs itself as the replica's `reporter`.
     """
 
     def __init__(
@@ -55,7 +55,7 @@ class ReplicatedRegistry(Registry):
             yield replace(view, online=self._silent_s[view.id] < self.offline_after_s)
 
     def report(self) -> bytes | None:
-        """Return a command that records how long each worker has sent no heartbeat; None if no report is due."""
+        """Return a command that records the time since each worker's last heartbeat, or None if no report is due."""
         if not self._replica.machine.workers or self._now_s() < self._next_report_s:
             return None
         self._next_report_s = self._now_s() + min(SMALL_STEP * self._interval_s, self._stalled_s) / 4
@@ -80,7 +80,7 @@ class ReplicatedRegistry(Registry):
             self._applied, self._applied_s = self._replica.machine.silent_ms, self._now_s()
 
     def _count(self) -> None:
-        """Update how long each worker has been silent."""
+        """Update the time since each worker's last heartbeat."""
         self._forget_earlier_terms()
         now_s = self._now_s()
         tenure = self._replica.node.current_term if self._replica.is_current else None

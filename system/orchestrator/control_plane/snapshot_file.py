@@ -4,8 +4,8 @@ Line 1 is a header, the rest the state machine's data (state_machine.py):
 
     {"format":"crosswind-snapshot","version":1,"cluster":…,"node":…,"index":…,"term":…,"digest":…,"crc32":…}
 
-The checksum covers the other fields of the header, the digest the data.
-A new snapshot replaces the old one by a rename, after its content is synced. It counts once the directory is
+The checksum covers the other fields of the header. The digest covers the data.
+A new snapshot replaces the old one by a rename, after its content is synced. It is durable once the directory is
 synced too.
 """
 
@@ -43,7 +43,7 @@ def write_snapshot(directory: Path, snapshot: Snapshot, *, cluster: str, node: s
 
 
 def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | None:
-    """Return the newest snapshot, or None. Raises WalError if it is damaged or another node's."""
+    """Return the newest snapshot, or None. Raises WalError if the file is damaged or belongs to another node."""
     path = directory / NAME
     try:
         line, _, data = path.read_bytes().partition(b"\n")
@@ -72,7 +72,7 @@ def read_snapshot(directory: Path, *, cluster: str, node: str) -> Snapshot | Non
 
 
 def sync_directory(directory: Path) -> None:
-    """Make the names in a directory durable."""
+    """Call fsync on a directory, so that its file names survive a crash."""
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(fd)

@@ -38,7 +38,7 @@ _encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 class Session:
     """A client's newest command and its answer. A session has at most one outstanding command.
 
-    used: the tick of the session's last command
+    used: the state machine's tick count at the session's last command
     """
 
     opened_index: int
@@ -94,9 +94,9 @@ class StateMachine:
             return Applied(entry.index, "malformed", {})
 
     def freeze(self) -> Callable[[], bytes]:
-        """Return a function that encodes the present state, whatever is applied meanwhile.
+        """Capture the current state, and return a function that encodes it. Later entries do not affect the result.
 
-        It may run in another thread. The encoding has a line of JSON for each item. It depends only on the
+        The function may run in another thread. The encoding has one line of JSON per item. It depends only on the
         applied entries, so all nodes encode the same state as the same bytes.
         """
         lists = [(key, tuple(values)) for key, values in self.lists.items()]
@@ -123,7 +123,7 @@ class StateMachine:
         ]
 
     def restore(self, data: bytes) -> None:
-        """Replace the state by an encoded one."""
+        """Replace the current state with the state decoded from the snapshot `data`."""
         self.lists, self.registers, self.workers, self.sessions, self.silent_ms = {}, {}, {}, {}, {}
         for line in _lines(data):
             match json.loads(line):
@@ -141,7 +141,7 @@ class StateMachine:
                     self.sessions[client] = Session(*fields)
 
     def restored(self, data: bytes) -> StateMachine:
-        """Return a new machine with an encoded state. This may run in another thread."""
+        """Return a new state machine with the state decoded from `data`. This method may run in another thread."""
         machine = type(self)(self._decode)
         machine.restore(data)
         return machine
@@ -224,7 +224,7 @@ class StateMachine:
 
 
 def _lines(data: bytes) -> Iterator[str]:
-    """Yield one line at a time: copies of all lines at once would take several times their size."""
+    """Yield the decoded lines of `data` one at a time. Splitting all at once would need several times the memory."""
     start = 0
     while start < len(data):
         end = data.find(b"\n", start)

@@ -253,7 +253,7 @@ class _Link:
                 await call.write(codec.append_to_wire(message, self._transport.cluster_id))
 
     def _note(self, error: BaseException) -> None:
-        """Log a problem with the connection, unless the last one was the same."""
+        """Log a connection error, unless it repeats the previous error."""
         trouble = str(error)
         if isinstance(error, grpc.aio.AioRpcError):
             trouble = f"{error.code().name}: {error.details()}"

@@ -127,8 +127,9 @@ class Wal:
         return snapshot
 
     def write_queued(self) -> int:
-        """Write all queued records as one frame and return the last mark. `sync` completes the group commit.
-        Only the writer calls this, and only if something is queued."""
+        """Write all queued records as one frame, and return the last record's sequence number. `sync` must follow.
+        Only the writer thread calls this method, and only if the queue is not empty.
+        """
         with self._changed:
             batch, self._queue = self._queue, []
         records = [record for records, _ in batch for record in records]
@@ -185,7 +186,7 @@ class Wal:
         self.length_bytes += len(frame)
 
     def _replace(self, records: Sequence[Record]) -> None:
-        """Replace the log by a new one with one frame. Its first record is a Rewrite."""
+        """Replace the log with a new file that holds `records` in one frame. The first record must be a Rewrite."""
         frame = encode_frame(1, records)
         # Until the new log has its name, a crash leaves one log or the other, both with another length.
         self._store_synced(REPLACING)
@@ -224,9 +225,9 @@ def recover(
     node: str,
     snapshot: Snapshot | None = None,
 ) -> Replay | None:
-    """Read a log back after a restart. Return None if there is no log yet.
+    """Parse and verify the log after a restart. Return None if there is no log yet.
 
-    data: the log's bytes, None if there is no file. promised_bytes: how many of them were synced
+    data: the log's bytes, or None if there is no file. promised_bytes: the length that was synced before the restart
 
     Raises WalError if the log must not be used.
     """
@@ -244,7 +245,7 @@ def recover(
 
 
 def settle(path: PurePath, recovered: Recovered, snapshot: Snapshot | None) -> Rewrite | None:
-    """Reconcile the recovered log with the snapshot. Return the record that must be written first, or None.
+    """Reconcile the recovered log with the snapshot. Return a Rewrite record if the log must be replaced, else None.
 
     See Recovered.settle. Raises WalError if entries are missing.
     """
@@ -260,7 +261,7 @@ def _open_log(path: Path) -> int:
 
 
 def _lock(directory: Path) -> int:
-    """Lock the directory against other processes until this one ends."""
+    """Lock the directory so that no other process can use it. Return the file descriptor that holds the lock."""
     fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
     try:
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -272,7 +273,7 @@ def _lock(directory: Path) -> int:
 
 
 def _read_synced(directory: Path) -> int:
-    """Return how many bytes were synced; 0 if a crash of the machine left no complete file."""
+    """Return the log's synced length in bytes, as stored in wal.synced. Return 0 if that file is missing or partial."""
     try:
         content = (directory / "wal.synced").read_bytes()
     except FileNotFoundError:

@@ -33,7 +33,7 @@ _RESTORE = (
 
 
 class WalError(Exception):
-    """The log must not be used. The message names file, line and byte, the problem, and what to do."""
+    """Raised if the log is unusable. The message gives the file, line and byte offset, the problem, and the remedy."""
 
     def __init__(
         self, path: PurePath, line: int, offset_bytes: int, problem: str, remedy: str = _RESTORE
@@ -73,7 +73,7 @@ class Replay:
 
 
 def replay(path: PurePath, data: bytes, cluster: str, node: str) -> Replay:
-    """Read a whole log. Raises WalError unless it is this node's log and intact, except for a torn end."""
+    """Parse a whole log. Raises WalError if it belongs to another node or is damaged. A torn last write is allowed."""
     lines = data.split(b"\n")
     tail = lines.pop()
     if not lines:
@@ -94,7 +94,7 @@ def replay(path: PurePath, data: bytes, cluster: str, node: str) -> Replay:
 
 
 def _torn(path: PurePath, tail: bytes, line: int, offset: int) -> str:
-    """Describe the unterminated end of a log. Raises WalError if it cannot be a torn write."""
+    """Describe the bytes after the log's last newline. Raises WalError if a torn write cannot explain them."""
     if not tail:
         return ""
     if not tail.strip(b"\0"):
@@ -144,7 +144,7 @@ def check_sum(frame: dict[str, Any], number: int) -> None:
 
 
 def restore(recovered: Recovered, record: Record) -> None:
-    """Apply the next record of a log. Raises ValueError or IndexError if it does not fit."""
+    """Apply one log record to the `recovered` state. Raises ValueError or IndexError if they are inconsistent."""
     match record:
         case HardState():
             recovered.state = record

@@ -1,6 +1,6 @@
-"""Mutants: planted bugs that measure what the harness finds.
+"""Mutants: deliberately injected bugs, used to measure how many bugs the harness finds.
 
-Each one replaces a method from outside, so production code knows nothing of them.
+Each mutant monkeypatches one method, so the production code contains no mutant code.
 `python -m crosswind.system.orchestrator.mutants NAME` runs a control-plane node with the bug.
 """
 
@@ -26,15 +26,16 @@ _BY_ID = {mutant.id.lower(): mutant for mutant in _ALL}
 
 
 def resolve(name: str) -> Mutant | None:
-    """Return the mutant of this name or id, or the one in a user's file, given as FILE.py:VARIABLE; None if
-    there is none. Raises MutantError for a file that cannot be used."""
+    """Return the mutant for a name, an id or a reference of the form FILE.py:VARIABLE. Return None if it is unknown.
+    Raises MutantError if the file cannot be used.
+    """
     if ".py:" in name:
         return load(name)
     return MUTANTS.get(name) or _BY_ID.get(name.lower())
 
 
 def plant(name: str) -> None:
-    """Plant the bug in this process permanently. Real nodes use this."""
+    """Inject the named bug into this process permanently. Real nodes use this function."""
     for mutant in _with_others(name):
         place = mutant.place
         setattr(place.find(), place.method, place.override)
@@ -42,7 +43,7 @@ def plant(name: str) -> None:
 
 @contextlib.contextmanager
 def planted(name: str | None) -> Iterator[None]:
-    """Plant the bug in this process for the length of a `with` block. The simulator uses this. None plants no bug."""
+    """Inject the named bug, if any, into this process during a `with` block. The simulator uses this function."""
     with contextlib.ExitStack() as stack:
         for mutant in _with_others(name) if name is not None else ():
             stack.enter_context(replaced(mutant.simulated or mutant.place))

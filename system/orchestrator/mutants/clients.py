@@ -27,7 +27,7 @@ def _apply_every_time(self: StateMachine, index: int, command: dict[str, Any]) -
 
 
 def _boot_without_answers(self: Replica, recovered: Recovered) -> None:
-    """Forget at a restart what the sessions have answered."""
+    """Forget the stored answer of every client session when the node restarts."""
     _note_boot(self, recovered)
     machine, last_index = self.machine, recovered.log.last_index
     apply = machine.apply
@@ -60,7 +60,7 @@ def _know_the_last_only(self: StateMachine, index: int, command: dict[str, Any])
 
 
 def _change_the_answer(self: Requests, request: Any, applied: Applied) -> Any:
-    """Change the answer that the session remembers, on the leader only."""
+    """Corrupt the compare-and-set result that is stored in the client's session, on the leader only."""
     response = _response(self, request, applied)
     if "swapped" in applied.result:
         applied.result["swapped"] = False

@@ -23,12 +23,12 @@ def _any_term_commits(self: RaftNode, index: int) -> bool:
 
 
 def _trust_the_leader(self: RaftNode, message: AppendEntries) -> int:
-    """Commit what the leader has committed, even if this log may hold other entries."""
+    """Adopt the leader's commit index, even if the follower's entries up to that index may differ from the leader's."""
     return min(message.leader_commit, self.log.last_index)
 
 
 def _truncate_always(self: RaftNode, message: AppendEntries) -> None:
-    """Truncate the log where the message's entries begin, though the message may be old."""
+    """Always truncate the log at the message's first entry, even if the message is outdated."""
     if self.log.last_index > message.prev_log_index:
         self.truncate_from(message.prev_log_index + 1)
     for entry in message.entries:
@@ -40,12 +40,12 @@ def _index_is_enough(self: RaftNode, index: int, term: int) -> bool:
 
 
 def _all_i_have(self: RaftNode, message: AppendEntries) -> int:
-    """Acknowledge this log's last entry, though the message may not have contained it."""
+    """Acknowledge the follower's whole log, including entries that the message did not contain."""
     return self.log.last_index
 
 
 def _from_the_cache(self: Log, first: int, max_entries: int, max_bytes: int) -> tuple[LogEntry, ...]:
-    """Keep sent entries in a cache, though the log may have replaced them since."""
+    """Send entries from a cache that is not updated when entries in the log are replaced."""
     cache: dict[int, LogEntry] = self.__dict__.setdefault("_cached", {})
     return tuple(
         cache.setdefault(entry.index, entry) for entry in _batch(self, first, max_entries, max_bytes)
@@ -67,7 +67,7 @@ def _keep_the_window(self: RaftNode, progress: Progress, next_index: int) -> Non
 
 
 def _commit_with_entries(self: RaftNode, message: AppendEntries) -> int:
-    """Learn what is committed only from messages with entries, so the last entry waits for the next one."""
+    """Ignore the commit index in heartbeats, so a follower commits the last entry only when another entry arrives."""
     return _follower_commit(self, message) if message.entries else self.commit_index
 
 

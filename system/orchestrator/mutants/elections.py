@@ -18,7 +18,7 @@ _on_message = before(NODE, "on_message")
 
 
 def _remember_in_memory(self: RaftNode, term: int, voted_for: str | None) -> None:
-    """Set term and vote without a record for the disk."""
+    """Set the term and the vote in memory, without writing them to disk."""
     new_term = term != self.current_term
     self.current_term, self.voted_for = term, voted_for
     if new_term:
@@ -62,7 +62,7 @@ def _never_wait(self: RaftNode, message: Message) -> int:
 
 
 def _bow_to_another_leader(self: RaftNode, now_ns: int, src: str, message: AppendEntries) -> None:
-    """Follow another leader of the same term, without an error."""
+    """Step down and follow a second leader of the same term, instead of raising an error."""
     if self.state is State.LEADER and message.term == self.current_term:
         self.change_state(State.FOLLOWER)
     _on_append_entries(self, now_ns, src, message)
@@ -88,7 +88,7 @@ def _deaf_to_replies(self: RaftNode, now_ns: int, src: str, message: Message) ->
 
 
 def _hears_nobody(self: RaftNode, now_ns: int) -> bool:
-    """Support every election, though this node hears from its leader."""
+    """Always return False, so that the node supports elections even while its leader is alive."""
     return False
 
 

@@ -32,8 +32,9 @@ class MutantError(ValueError):
 
 
 def load(reference: str) -> Mutant:
-    """Return the mutant in this variable of this file. Its name is the reference with the absolute path, so
-    that other processes find it too. Raises MutantError."""
+    """Load the mutant that `reference` (FILE.py:VARIABLE) names. Raises MutantError.
+    The mutant is renamed to the reference with an absolute path, so that other processes can load it too.
+    """
     file, _, variable = reference.rpartition(":")
     path = Path(file).resolve()
     mutants = {name: value for name, value in _variables(path).items() if isinstance(value, Mutant)}

@@ -66,7 +66,7 @@ class Mutant:
 
 @contextlib.contextmanager
 def replaced(place: Place) -> Iterator[None]:
-    """Replace the method for the length of a `with`."""
+    """Replace the method named by `place` for the duration of a `with` block."""
     owner = place.find()
     original = owner.__dict__.get(place.method)
     setattr(owner, place.method, place.override)

@@ -14,17 +14,17 @@ _start_read_round = before(NODE, "start_read_round")
 
 
 def _whatever_is_committed(self: RaftNode) -> int:
-    """Ignore that a new leader's commit index may be lower than what clients have seen."""
+    """Use the commit index as the read index, although a new leader's commit index may be outdated."""
     return self.commit_index
 
 
 def _confirmed_without_asking(self: RaftNode) -> int:
-    """Count every read round as confirmed at once."""
+    """Treat leadership as confirmed for every read, without waiting for the followers' replies."""
     return self.round
 
 
 def _any_answer_counts(self: RaftNode, now_ns: int, src: str, message: AppendEntriesReply) -> None:
-    """Count every reply as a confirmation of the newest read round, even if it answers an older message."""
+    """Treat every reply as confirming leadership for the newest reads, even if it answers an older message."""
     _on_append_entries_reply(self, now_ns, src, replace(message, round=self.round))
 
 

@@ -25,12 +25,12 @@ NEVER = 1 << 62
 
 
 def _install_every_one(self: RaftNode, snapshot: Snapshot) -> bool:
-    """Install every snapshot once it is durable, though the node may have committed more entries by then."""
+    """Install every durable snapshot, even if the node has already committed later entries."""
     return True
 
 
 def _replace_every_log(self: Snapshot, log: Log) -> bool:
-    """Drop the whole log, though it may have entries after the snapshot."""
+    """Discard the whole log, even if it has entries that are newer than the snapshot."""
     return True
 
 

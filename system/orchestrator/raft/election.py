@@ -47,7 +47,7 @@ class Election(Reads):
         self.send(src, RequestVoteReply(term, granted, message.pre_vote))
 
     def may_vote(self, message: RequestVote) -> bool:
-        """Return whether this node's vote in the message's term is free, or already the candidate's."""
+        """Return whether this node has not voted in the message's term, or has voted for the same candidate."""
         if message.term != self.current_term:
             return message.term > self.current_term
         return self.voted_for in (None, message.candidate_id)
@@ -62,7 +62,7 @@ class Election(Reads):
         return (message.last_log_term, message.last_log_index) >= ours
 
     def hears_leader(self, now_ns: int) -> bool:
-        """Return whether this node leads or has recently heard from a leader. Then no election is needed."""
+        """Return whether this node is the leader or has recently heard from a leader. If so, no election is needed."""
         if self.state is State.LEADER:
             return True
         heard = self.heard_leader_ns

@@ -31,9 +31,9 @@ class Following(Roles):
         self.send(src, self._acknowledgement(message))
 
     def on_install_snapshot(self, now_ns: int, message: InstallSnapshot) -> None:
-        """Put a leader's snapshot into the outputs to be saved, if this node needs it.
+        """Handle an InstallSnapshot message. If this node needs the snapshot, ask the caller to save it.
 
-        A message of an older term is ignored.
+        The snapshot is passed to the caller in `outputs.snapshot`. A message from an older term is ignored.
         """
         if message.term < self.current_term:
             return
@@ -69,7 +69,7 @@ class Following(Roles):
         return snapshot.index > self.commit_index and snapshot.replaces(self.log)
 
     def _follow(self, now_ns: int, term: int, leader_id: str) -> None:
-        """Note a message from the leader of the current term."""
+        """Become a follower of the current term's leader, and reset the election timer."""
         if self.state is State.LEADER:
             raise RaftInvariantError(f"two leaders in term {self.current_term}: this node and {leader_id}")
         self.become_follower(now_ns, term, leader_id)
@@ -77,8 +77,9 @@ class Following(Roles):
         self.reset_election_timer(now_ns)
 
     def log_matches_at(self, index: int, term: int) -> bool:
-        """Return whether this log has the entry. If it does, all earlier entries match the leader's too.
-        Compacted entries are committed, so they match."""
+        """Return whether the log has an entry with this index and term. If so, all earlier entries match the leader's.
+        Compacted entries are committed, so they always match.
+        """
         return index < self.log.base_index or self.log.term_at(index) == term
 
     def take_entries(self, message: AppendEntries) -> None:
@@ -96,9 +97,9 @@ class Following(Roles):
                 self.append(entry)
 
     def conflict_at(self, message: AppendEntries) -> int | None:
-        """Return the first index at which this log has an entry of another term than the message, or None.
+        """Return the first index at which the log's entry and the message's entry have different terms, or None.
 
-        A log that only continues after the message's last entry does not conflict: the message may be old.
+        Extra log entries after the message's last entry are not a conflict, since the message may be outdated.
         """
         for entry in message.entries:
             if entry.index <= self.log.base_index:
@@ -121,7 +122,7 @@ class Following(Roles):
         """Return the index to acknowledge.
 
         An acknowledgement of entries waits until they are durable (hold_until).
-        The reply to a heartbeat does not wait, so it acknowledges only what is durable now.
+        The reply to a heartbeat is sent immediately, so it acknowledges only entries that are already durable.
         """
         last = _last_index(message)
         return last if message.entries else min(last, self.durable_index)
@@ -136,10 +137,10 @@ class Following(Roles):
         )
 
     def _refusal(self, message: AppendEntries) -> AppendEntriesReply:
-        """Return a refusal, with a hint that lets the leader skip a whole term at once (end of 5.3).
+        """Return a reply that rejects the message, with a hint that lets the leader skip a whole term (end of 5.3).
 
-        The refusal of an older term's message does not repeat its round. Its sender may lead again when the
-        refusal arrives, and would count it as a confirmation of newer reads.
+        If the message is from an older term, the reply does not echo its `round`. The sender may be leader again when
+        the reply arrives, and would then take the echoed round as a confirmation of newer reads.
         """
         conflict_term = self.log.term_at(message.prev_log_index) or 0
         first = self.log.first_index_of(conflict_term) if conflict_term else None

@@ -17,7 +17,7 @@ FOR_SNAPSHOT_BYTES = 64 * 1024 * 1024
 
 
 class NotLeaderError(Exception):
-    """Only the leader can do this, so nothing was done. leader_id: the leader, if known."""
+    """Raised if a node that is not the leader gets a request. Nothing was done. leader_id: the leader, if known."""
 
     def __init__(self, leader_id: str | None) -> None:
         super().__init__(f"this node is not the leader; the leader is {leader_id or 'unknown'}")
@@ -51,7 +51,7 @@ class Progress:
 
 
 class Leading(Following):
-    """A leader's replication. Replies may be lost, late, reordered or duplicated."""
+    """The part of a Raft node that replicates entries as leader. Replies may be lost, late, reordered or duplicated."""
 
     progress: dict[str, Progress]
     # The newest read round (reads.py). Every AppendEntries carries it.
@@ -144,10 +144,10 @@ class Leading(Following):
                     self._go_back(progress, progress.next_index)
 
     def _not_needed(self, index: int) -> int:
-        """Return the index, at most `index`, up to which the leader may compact its log.
+        """Return the highest index up to which the leader may compact its log. The result is at most `index`.
 
-        A follower that is being sent a snapshot needs the entries after that snapshot, so the leader keeps them.
-        Otherwise a slow follower would need another snapshot after each one. The leader keeps only a limited amount,
+        A follower that is receiving a snapshot needs the entries after that snapshot, so the leader keeps them.
+        Otherwise a slow follower would need one snapshot after another. The leader keeps only a limited amount,
         since the follower may be down.
         """
         needed = [p.snapshot_index for p in self.progress.values() if p.lacks_entries and p.snapshot_index]
@@ -169,7 +169,7 @@ class Leading(Following):
         return self.reached_by_quorum(self.durable_index, [p.match_index for p in self.progress.values()])
 
     def may_commit(self, index: int) -> bool:
-        """Return whether the entry is of the current term. Older entries commit with it (5.4.2, figure 8)."""
+        """Return whether the entry is from the current term. Older entries commit only indirectly (5.4.2, figure 8)."""
         return self.log.term_at(index) == self.current_term
 
     def _on_acknowledged(self, progress: Progress, message: AppendEntriesReply) -> None:
@@ -205,10 +205,10 @@ class Leading(Following):
         progress.next_index = max(next_index, self.log.base_index + 1)
 
     def next_index_after_refusal(self, message: AppendEntriesReply) -> int:
-        """Return the next index to try.
+        """Return the next index to send to a follower that has rejected an AppendEntries.
 
-        If this log has entries of the conflicting term too, try after the last of them.
-        Otherwise the follower's whole term must go, so try at its first index.
+        If the leader's log also has entries from the conflicting term, return the index after the last such entry.
+        Otherwise all of the follower's entries from that term must be replaced, so return the index of the first.
         """
         if message.conflict_term:
             last = self.log.last_index_of(message.conflict_term)

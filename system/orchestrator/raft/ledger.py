@@ -104,7 +104,7 @@ class Ledger:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
 
     def note(self, kind: str, /, **fields: object) -> None:
-        """Add an event that may be written once every record so far is durable."""
+        """Queue an event for the event log. It may be written only after all current WAL records are durable."""
         self.outputs.events.append(Event(kind, fields, self.mark))
 
     def _record(self, record: Record) -> None:

@@ -38,7 +38,7 @@ class LogEntry:
 
     @property
     def row(self) -> list[int | str]:
-        """Return the entry as an `append` event lists it: [index, term, kind, digest]."""
+        """Return [index, term, kind, digest], which is the entry's format in an `append` event."""
         return [self.index, self.term, self.kind.value, self.digest]
 
 
@@ -82,7 +82,10 @@ class Log:
         return tuple(self._entries[start : start + limit])
 
     def batch(self, first: int, max_entries: int, max_bytes: int) -> tuple[LogEntry, ...]:
-        """Return the entries from `first` on that fit both limits. The first is included even if it is too large."""
+        """Return a batch of entries that starts at index `first` and stays within both limits.
+
+        The first entry is always included, even if it exceeds `max_bytes`.
+        """
         entries = self.slice(first, max_entries)
         size_bytes = 0
         for count, entry in enumerate(entries):
@@ -92,7 +95,7 @@ class Log:
         return entries
 
     def before_tail(self, last: int, max_entries: int, max_bytes: int) -> int:
-        """Find the longest sequence of entries that ends at `last` and fits both limits. Return the index before it."""
+        """Return the index just before the longest range of entries that ends at `last` and fits both limits."""
         index, size_bytes = last, 0
         while index > self.base_index and last - index < max_entries:
             size_bytes += len(self[index].command)

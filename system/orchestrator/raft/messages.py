@@ -29,7 +29,7 @@ class RequestVote:
 
 @dataclass(slots=True)
 class RequestVoteReply:
-    """A voter's answer. term: the voter's current term; for a granted pre-vote, the term that was asked about"""
+    """A reply to a vote request. `term` is the voter's current term, or the proposed term for a granted pre-vote."""
 
     term: int
     vote_granted: bool

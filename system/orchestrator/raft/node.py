@@ -37,7 +37,7 @@ MAX_TERM_STEP = 2**32
 
 
 class MessageRefusedError(ValueError):
-    """No correct node sends this message. It was ignored."""
+    """Raised for a message that a correct node would never send. The message is ignored."""
 
 
 class RaftNode(Election):
@@ -91,7 +91,7 @@ class RaftNode(Election):
             self.on_request_vote_reply(now_ns, src, message)
 
     def take(self, now_ns: int) -> Outputs:
-        """Return the work that follows from the inputs since the last call."""
+        """Return and clear the pending outputs, such as records to persist, messages to send and entries to apply."""
         if self.state is State.LEADER:
             self.start_read_round(now_ns)
             self.replicate()

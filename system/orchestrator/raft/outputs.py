@@ -22,7 +22,8 @@ class Outgoing:
 @dataclass(slots=True)
 class Committed:
     """Newly committed entries, at least one.
-    They may be applied once every record up to the mark `after` is durable."""
+    They may be applied once every record up to the sequence number `after` is durable.
+    """
 
     entries: tuple[LogEntry, ...]
     after: int
@@ -30,8 +31,9 @@ class Committed:
 
 @dataclass(slots=True)
 class Install:
-    """A snapshot of a leader.
-    It replaces the state machine's state once every record up to the mark `after` is durable."""
+    """A snapshot received from a leader.
+    It replaces the state machine's state once every record up to the sequence number `after` is durable.
+    """
 
     snapshot: Snapshot
     after: int
@@ -40,7 +42,8 @@ class Install:
 @dataclass(slots=True)
 class Event:
     """A line for the event log (docs/event-log.md).
-    It may be written once every record up to the mark `after` is durable."""
+    It may be written once every record up to the sequence number `after` is durable.
+    """
 
     kind: str
     fields: dict[str, Any]

@@ -48,9 +48,10 @@ class Reads(Leading):
         self.release_reads()
 
     def read_index(self) -> int:
-        """Return the index that must be applied before a read is answered: everything committed so far.
+        """Return the index that must be applied before a read is answered. It covers all entries committed so far.
 
-        A new leader does not know the commit index before its own first entry commits."""
+        A new leader may have an outdated commit index, so the result is at least the index of its own first entry.
+        """
         return max(self.commit_index, self.first_own_index)
 
     def confirmed_round(self) -> int:
@@ -62,7 +63,7 @@ class Reads(Leading):
         return self.reached_by_quorum(self.round, [p.round for p in self.progress.values()])
 
     def release_reads(self) -> None:
-        """Add to Outputs.reads the reads whose round of heartbeats a majority has answered."""
+        """Move reads to `Outputs.reads` once a majority has answered the heartbeats that were sent for those reads."""
         if not self._read_rounds:
             return
         confirmed = self.confirmed_round()

@@ -23,15 +23,16 @@ class Append:
 
 @dataclass(frozen=True, slots=True)
 class Truncate:
-    """The entry at from_index and all later ones are removed."""
+    """A record that removes the entry at `from_index` and all later entries."""
 
     from_index: int
 
 
 @dataclass(frozen=True, slots=True)
 class Rewrite:
-    """The log is written anew. It begins after the entry (base_index, base_term).
-    state and entries are its whole content, so all earlier records are obsolete."""
+    """A record that replaces the whole log. The new log begins after the entry (base_index, base_term).
+    `state` and `entries` are the log's complete content, so all earlier records are obsolete.
+    """
 
     base_index: int
     base_term: int
@@ -76,11 +77,11 @@ class Recovered:
     snapshot: Snapshot | None = None
 
     def settle(self) -> Rewrite | None:
-        """Make log and snapshot fit together. Return what must be written to the log first, or None.
+        """Reconcile the log with the snapshot. Return a Rewrite record if the log must be replaced, else None.
 
-        A crash may happen after a leader's snapshot is saved and before the log is written anew. Then the log
-        lacks the snapshot's last entry, and all of it is obsolete (Raft, section 7).
-        Raises ValueError if the log begins after the snapshot, so that entries are missing.
+        A node may crash after it saves a leader's snapshot but before it rewrites its log. Then the log lacks the
+        snapshot's last entry, and the whole log is obsolete (Raft, section 7).
+        Raises ValueError if entries are missing between the end of the snapshot and the start of the log.
         """
         snapshot, log = self.snapshot, self.log
         covered = snapshot.index if snapshot is not None else 0

@@ -20,10 +20,11 @@ CALL_DEADLINE_S = 1.0
 
 
 def retry_delays_s(random: Random) -> Iterator[float]:
-    """Yield the pauses between attempts: about 0.1 s at first, then twice as long each time, at most 1 s.
+    """Yield retry delays with exponential backoff. The upper limit starts at 0.1 s and doubles up to 1 s.
 
-    Each pause is drawn from the upper half of its range, so that workers that lost the same leader do not all
-    return at once. (gRPC's own retries stay with one node.)"""
+    Each delay is random, between half the limit and the limit, so that workers that lost the same leader do not all
+    retry at once. (gRPC's built-in retries would never try another node.)
+    """
     limit_s = 0.1
     while True:
         yield random.uniform(limit_s / 2, limit_s)

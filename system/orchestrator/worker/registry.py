@@ -34,8 +34,9 @@ class Registry:
         self._channels: dict[str, grpc.aio.Channel] = {}
 
     async def ask_leader(self, call: Call[T]) -> T:
-        """Make the call at the leader. Raises RuntimeError if none is known.
-        Raises grpc.aio.AioRpcError if the call fails; then the leader is no longer known."""
+        """Send the gRPC call to the leader, and return the response. Raises RuntimeError if no leader is known.
+        If the call fails, forget the leader and raise grpc.aio.AioRpcError.
+        """
         if self.leader is None:
             raise RuntimeError("no leader is known; call find_leader first")
         address = self.leader
@@ -48,8 +49,9 @@ class Registry:
             raise
 
     async def find_leader(self, call: Call[T]) -> T:
-        """Make the call at each node once, following redirects, until one accepts it. That is the leader.
-        Raises NoLeader if no node accepts."""
+        """Try the gRPC call on each node, following redirects, and return the first successful response.
+        Remember the answering node as the leader. Raises NoLeader if the call fails once on every node.
+        """
         asked: dict[str, str] = {}
         while address := next((other for other in self._order if other not in asked), None):
             try:
@@ -73,10 +75,11 @@ class Registry:
         return WorkerRegistryServiceStub(self._channels[address])  # type: ignore[no-untyped-call]
 
     def _redirect(self, error: grpc.aio.AioRpcError) -> str | None:
-        """Return the leader's address that the refusal names, or None.
+        """Return the leader's address from a redirect error, or None.
 
         If this worker knows the nodes' ids, it uses its own address for the leader.
-        The address in the refusal may be reachable only from other nodes."""
+        The address in the error may be reachable only from other nodes.
+        """
         leader_id, address = rpc.leader_hint(error)
         return (self._book.by_id.get(leader_id) if self._book.by_id else address) or None
 

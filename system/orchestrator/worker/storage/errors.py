@@ -26,7 +26,7 @@ class StoreUnavailable(StoreError):
 
 @contextmanager
 def translated(doing: str) -> Iterator[None]:
-    """Convert botocore's exceptions into the ones above. doing: the action, such as "get s3://bucket/key"."""
+    """Convert botocore exceptions into this module's exceptions. `doing` names the action, such as "get s3://b/key"."""
     # botocore and boto3 are imported late, because that takes a large part of a second.
     from botocore import exceptions as botocore
 
@@ -41,7 +41,7 @@ def translated(doing: str) -> Iterator[None]:
 
 
 def _from_answer(doing: str, response: Mapping[str, Any]) -> StoreError:
-    """Return the error that matches the store's answer. response: as in botocore's ClientError"""
+    """Return the exception for an error response from the store. `response` comes from botocore's ClientError."""
     error = response.get("Error", {})
     metadata = response.get("ResponseMetadata", {})
     code, status = error.get("Code", "unknown"), metadata.get("HTTPStatusCode", 0)

@@ -24,7 +24,7 @@ CHUNK_BYTES = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Object:
-    """An object that was read from the store. etag: as the store gave it, with its quotes; use it as if_match"""
+    """An object that was read from the store. `etag` keeps its quotes, so it can be passed directly as `if_match`."""
 
     data: bytes
     etag: str
