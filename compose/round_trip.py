@@ -14,7 +14,7 @@ INTERVAL_S = 0.05
 
 @dataclass(frozen=True, slots=True)
 class RoundTrip:
-    """Round trips of `sent` pings, of which `received` were answered."""
+    """Round-trip times measured with ping. `sent` counts all pings, and `received` counts the answered ones."""
 
     sent: int
     received: int

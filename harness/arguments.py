@@ -91,7 +91,7 @@ class KeywordError(PlanError, TypeError):
 
 
 def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:
-    """Decorate a function so that its errors name the right keyword for a wrong one, and the expected type.
+    """Decorate a function to raise a helpful error for an unknown keyword or an argument of the wrong type.
 
     Types are checked only after the function has failed, so that every value that works stays allowed.
     """

@@ -8,9 +8,9 @@ from typing import Any, Protocol
 
 
 class Clock(Protocol):
-    """Made by a cluster's class (`clock()`); see clusters/machine/clock.py.
+    """The clock of a run. The cluster class's `clock()` creates it; see clusters/machine/clock.py.
 
-    virtual: whether time jumps from event to event
+    virtual: whether time is simulated, and jumps from one event to the next
     """
 
     @property

@@ -32,7 +32,7 @@ class RehearsalError(Exception):
 
 
 class SharedDataError(RehearsalError):
-    """Two workloads whose operations a client carries out on the same data, so that they cannot share a run."""
+    """Raised if a client uses the same data for two workloads, so that they cannot be in the same run."""
 
     def __init__(self, message: str, workloads: tuple[str, ...] = ()) -> None:
         super().__init__(message)

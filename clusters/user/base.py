@@ -43,11 +43,12 @@ MISTAKES = (NameError, TypeError, AttributeError, ImportError, SyntaxError)
 
 
 class Described(ABC):
-    """A base for clusters, which calls the methods of the class that describes the system (system/interface.py).
+    """A base class for clusters. It calls the methods of the user's system class (system/interface.py).
 
-    A cluster fills `_direct` when it starts.
-    system: a class, of which the cluster makes one object; such an object; or the description of either
-    starts: {node: boots started}. exits: {"node", "time_ns", "code", "why"} of processes that ended unasked
+    A subclass fills `_direct` when it starts.
+    system: a system class (which the cluster instantiates once), an instance of it, or a Description of either
+    starts: {node: how many times it was started}
+    exits:  a dict with "node", "time_ns", "code" and "why" for each process that exited unexpectedly
     """
 
     services = workers = ()
@@ -105,7 +106,7 @@ class Described(ABC):
 
     @classmethod
     def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
-        """Return the system's layout, with the names in `nodes` unless roles define the nodes.
+        """Return the system's layout. `nodes` gives the node names, unless the system's roles define them.
 
         Raises ClusterError.
         """
@@ -124,13 +125,13 @@ class Described(ABC):
     async def last_members(self) -> Facts:
         """Wait until all nodes list the same members again. Return {} if the membership was never changed.
 
-        Facts: {"members": {node: its list, or None}, "for_s": the time limit, "time_ns": when the wait ended}.
+        Otherwise return {"members": {node: its member list or None}, "for_s": the timeout, "time_ns": the end time}.
         """
         return {}
 
     @cached_property
     def logs(self) -> LogFollower:
-        """The log files and patterns that the class names."""
+        """The follower of the nodes' logs. It uses the log files and patterns that the system's class declares."""
         return LogFollower(self._log_settings, self._log_sources, self._data_dir / "logs.copies")
 
     async def _log_sources(self, name: str) -> Mapping[str, Source]:
@@ -201,7 +202,7 @@ class Described(ABC):
             )
 
     async def _end_user_code(self, *, has_run: bool = True) -> None:
-        """Call the system's `close`, if it has one and has run. No user code is called after this."""
+        """Call the system's `close` method, if it exists and the system has run. No user code is called after this."""
         await self.logs.stop()
         parts = (self.description, *self.description.parts.values()) if has_run else ()
         for close in filter(None, (it.close for it in parts)):
@@ -306,7 +307,7 @@ class Described(ABC):
         )
 
     def _turn(self, refused: str) -> str:
-        """Return the node that a client tries after `refused`: the leader if that is another node, else the next."""
+        """Return the node to try after node `refused` has refused a request: the leader, or else the next node."""
         served, leader = self.layout.served, self._serving_leader()
         return leader if leader and leader != refused else served[(served.index(refused) + 1) % len(served)]
 

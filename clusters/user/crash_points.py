@@ -1,4 +1,4 @@
-"""Holds the nodes of a user's system at their disk calls, and starts them without relying on their success."""
+"""Blocks the nodes of a user's system at disk calls (crash points), and starts nodes that may fail to start."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from crosswind.clusters.user.base import Described
 
 
 class HasPoints(Described, HasDisks):
-    """A base for clusters. Verbs and facts are those of CanCrashAtPoints in nemesis/nemesis.py."""
+    """A base class for clusters that implements the protocol CanCrashAtPoints (nemesis/nemesis.py)."""
 
     def replicas(self, node: str) -> list[str]:
         return [name for name in self.nodes if self.layout.equal or self.roles[name] == self.roles[node]]

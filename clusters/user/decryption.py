@@ -1,4 +1,4 @@
-"""The links of a cluster on which the proxies end TLS (proxies/tls/), and the files by which callers trust them."""
+"""Manages the links on which the proxies terminate TLS (proxies/tls/), and the CA files that callers must trust."""
 
 from __future__ import annotations
 
@@ -37,14 +37,14 @@ _CERTIFICATE = re.compile(r"-----BEGIN (?:TRUSTED )?CERTIFICATE-----[^-]+-----EN
 
 
 class NotDecrypted(ClusterError):
-    """The proxy could not end TLS on a link. The message is one line, with the remedy."""
+    """The proxy could not terminate TLS on a link. The message is one line, and includes the remedy."""
 
 
 class Decryption:
     """The decrypted links of one cluster. Without links it does nothing. Raises ClusterError.
 
-    named: the links as the user names them, by roles or nodes. roles: {node: its role}
-    directory: the cluster's. ask: sends a request to its supervisor
+    named: the links to decrypt, as pairs of role names or node names. roles: {node: its role}
+    directory: the cluster's directory. ask: sends a request to the cluster's supervisor
     """
 
     def __init__(
@@ -77,10 +77,10 @@ class Decryption:
 
     @contextlib.asynccontextmanager
     async def starting(self, nodes: Mapping[str, Node], external: Mapping[str, str]) -> AsyncIterator[None]:
-        """Decrypt the links between nodes from the start of a `with` block, and the test's links from its end.
+        """Decrypt the links between nodes on entering the `with` block, and the test's own links on leaving it.
 
         The block starts the nodes. Because of this order, `ready` and `prepare` see the real certificates.
-        external: {a server that is already running: its host}
+        external: {name: host} for each server that is already running
         """
         if not self.links:
             yield

@@ -36,7 +36,7 @@ class Layout:
 
     @classmethod
     def of_roles(cls, system: Any) -> Layout:
-        """Return the layout of a system whose `roles` each define and start their nodes. Raises ClusterError."""
+        """Return the layout of a system in which each role defines and starts its own nodes. Raises ClusterError."""
         system = Description.of(system)
         if not system.parts:
             raise ClusterError(f"roles is {system.roles!r}; expected {{name: crosswind.Program(…), …}}")

@@ -191,7 +191,7 @@ class Members(Roles):
                 await self._calls.call(method, self._places[name], self._direct[other])
 
     async def _members(self) -> dict[str, list[str]]:
-        """Return the members that each node lists, of those that answer."""
+        """Return {node: the members that it lists} for each node that answers."""
 
         async def ask(name: str) -> list[str]:
             assert self.description.members is not None
@@ -221,12 +221,15 @@ class _Agreement:
         self.has_begun = False
 
     def note_accepted(self) -> None:
-        """Note that the system has accepted a new member, which runs."""
+        """Record that the system has accepted a new member, and that the member is running."""
         if self._accepted_s is None or self._disturbed():
             self._accepted_s = time.monotonic()
 
     def has_left_behind(self, node: str, lists: Mapping[str, list[str]]) -> bool:
-        """Return whether, by these final member lists, an accepted node answers but still disagrees with the others."""
+        """Return whether a node still disagrees about the membership, although it was accepted long enough ago.
+
+        lists: the final member list of each node. The result is False if `node` did not answer
+        """
         self._lists = lists
         is_late = self._accepted_s is not None and time.monotonic() - self._accepted_s > self._within_s
         return is_late and not self._disturbed() and node in lists and self._differ()

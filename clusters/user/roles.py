@@ -90,9 +90,9 @@ class Roles(Described, Supervised):
         await self._ask("running")
 
     async def hear_exits(self) -> None:
-        """Wait until the supervisor has reported the exits of the commands that are ending.
+        """Wait until the supervisor has reported the exit of each node process that is currently exiting.
 
-        An ending command is recognised by its empty command line, which it loses before its sockets close.
+        An exiting process is recognised by its empty command line. The command line is cleared before sockets close.
         """
         # A trap resets its caller at once, while the node that it has killed may still look alive. The supervisor
         # has reported that hit by the time it answers a later request.
@@ -153,7 +153,7 @@ class Roles(Described, Supervised):
         return await Supervised.still_harmed(self)
 
     def _by_role(self, nodes: Sequence[str]) -> dict[str, list[str]]:
-        """Return {role: its nodes among these}, in the order in which roles start."""
+        """Group `nodes` by role, and return {role: nodes} in the order in which the roles start."""
         return {role: [name for name in nodes if self.roles[name] == role] for role in self.roles.values()}
 
     def _seen_by(self, role: str) -> list[Node]:
@@ -312,7 +312,7 @@ class Roles(Described, Supervised):
         return os.geteuid() == 0
 
     async def _placed(self, name: str, command: Sequence[str]) -> Facts:
-        """Return the arguments of `spawn` that say what runs, and where."""
+        """Return the `spawn` arguments that specify which command to run for a node, and where to run it."""
         return {"argv": await self._disks.command(name, command) if self._disks else command}
 
     def _log(self, name: str) -> str:

@@ -1,4 +1,4 @@
-"""One start of a local node: its command, and what it has written since."""
+"""Builds the command that starts a local node, and reads the node's output since that start."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NOT_ROOT = ("unshare", "--map-user=65534", "--map-group=65534", "--")
 
 
 def checked(said: object, node: str) -> Start:
-    """Return what `start` has returned as a Start. Raises ClusterError."""
+    """Check `said`, the return value of the system's `start`, and convert it to a Start. Raises ClusterError."""
     command = said.command if isinstance(said, Start) else said
     if isinstance(command, str) or not isinstance(command, Iterable) or not command:
         raise ClusterError(

@@ -43,19 +43,22 @@ class Traps:
         await self._ask("remove_trap", number=number)
 
     async def release(self, number: int) -> None:
-        """Reset the connection that the trap has struck, or deliver its late reply."""
+        """Reset the connection on which the trap fired, or deliver the reply that the trap has delayed."""
         await self._ask("release_trap", number=number)
 
     async def gave_up(self, number: int) -> bool:
-        """Return True when the caller gives up on a late reply, or False when it has waited for it."""
+        """Wait until the caller either stops waiting for a delayed reply (return True) or receives it (False)."""
         return bool((await self._ask("await_caller", timeout_s=math.inf, number=number))["gave_up"])
 
     async def is_silent(self, number: int) -> bool:
-        """Tell whether the connection that the trap has struck is still open, and waits for its reply."""
+        """Return whether the connection on which the trap fired is still open and waiting for its reply."""
         return bool((await self._ask("is_silent", number=number))["silent"])
 
     async def hold_steps(self, workers: Sequence[str], servers: Mapping[str, tuple[str, int]]) -> None:
-        """Hold each request from now on. Between two steps, the threads of this process must become idle too."""
+        """Make the proxies hold every request from now on, so that requests can be released step by step.
+
+        Between two steps, the proxies also wait for the threads of this process to become idle.
+        """
         await self._ask("hold_steps", workers=list(workers), servers=dict(servers), pid=os.getpid())
 
     async def advance(self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float) -> Facts:
@@ -67,11 +70,11 @@ class Traps:
         return int((await self._ask("free_steps"))["since"])
 
     async def strangers(self, *, closely: bool) -> list[Pair]:
-        """Return (node, address) of the calls to servers that are no node (proxies/socket_watch/outside_calls.py)."""
+        """Return (node, address) for each call outside the cluster (see proxies/socket_watch/outside_calls.py)."""
         return [(node, at) for node, at in (await self._ask("strangers", closely=closely))["calls"]]
 
     async def log(self, since: int) -> list[Facts]:
-        """Return the requests and replies from this index on, as far as they are kept."""
+        """Return the requests and replies that are still in the log, starting at index `since`."""
         first = await self._ask("exchanges", since=since)
         entries: list[Facts] = first["page"]
         while entries and (since := entries[-1]["index"] + 1) < first["logged"]:

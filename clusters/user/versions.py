@@ -1,4 +1,4 @@
-"""The version that each node of a user's system starts with, and what shows the version that it really runs."""
+"""Chooses the version that each node of a user's system starts with, and checks which version really runs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DOWNGRADES = (False, True, "while-mixed")
 
 
 def versions_of(system: Description, role: str = NODE) -> tuple[str, ...]:
-    """Return the versions of a role's nodes, oldest first; none if the class names none."""
+    """Return the versions of a role, oldest first. The result is empty if the system declares no versions."""
     said: Any = None if role in system.external else system.for_role(role).versions
     is_named = isinstance(said, tuple | list | dict) and all(isinstance(it, str) and it for it in said)
     if not is_named or len(set(said)) < len(said):
@@ -35,7 +35,7 @@ def _missing(system: Description) -> dict[str, str]:
 
 
 def upgradable(system: Description) -> dict[str, tuple[str, ...]]:
-    """Return {role: its versions} of the roles that have several."""
+    """Return {role: versions} for each role that has more than one version."""
     return {role: named for role in system.parts or [NODE] if len(named := versions_of(system, role)) > 1}
 
 
@@ -78,7 +78,10 @@ class Versions(Roles):
         self._version = {name: versions[-1] for name, versions in self.versions.items()}
 
     def version_facts(self) -> Facts:
-        """Return {"versions": {node: {"first": the one that it begins with, "newest"}}}; {} if no node has several."""
+        """Return {"versions": {node: {"first": initial version, "newest": newest version}}}.
+
+        Only nodes with several versions are included. If there are none, return {}.
+        """
         several = {name: named for name, named in self.versions.items() if len(named) > 1}
         said = {name: {"first": self._version[name], "newest": named[-1]} for name, named in several.items()}
         return {"versions": said} if said else {}

@@ -1,7 +1,7 @@
-"""`python -m compose.gateway`: sets the container's network up, then carries its packets until told to end.
+"""`python -m compose.gateway`: configures the container's network, then forwards packets until it is stopped.
 
-Exits with 0 on SIGTERM or SIGINT, 1 where the container or its kernel lacks something, 2 where its
-environment is wrong.
+The exit code is 0 after SIGTERM or SIGINT, 1 if the container or its kernel lacks a feature, and 2 if an
+environment variable is invalid.
 """
 
 from __future__ import annotations

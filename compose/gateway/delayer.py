@@ -22,7 +22,7 @@ BATCH = 32
 
 @dataclass(frozen=True, slots=True)
 class Crossing:
-    """The connection of two clouds: its TUN device, and a link for packets between unknown sites."""
+    """The connection between two clouds. It has a TUN device, and a default link for packets of unknown sites."""
 
     tun: int
     mtu_bytes: int

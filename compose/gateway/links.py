@@ -22,8 +22,10 @@ class Link:
 
 
 def site_links(config: Config, base_ns: Mapping[Pair, int]) -> dict[Pair, Link]:
-    """Create the links. base_ns: {pair of clouds: the delay that this process adds, one way} (see
-    one_way_ns)."""
+    """Create a link for each ordered pair of sites in different clouds.
+
+    base_ns: {pair of clouds: the one-way delay that this process adds} (see one_way_ns)
+    """
     return {
         (source, target): new_link(
             config, f"{source}->{target}", base_ns[cloud_pair(base_ns, a.cloud, b.cloud)]
@@ -38,7 +40,7 @@ def new_link(config: Config, name: str, base_ns: int) -> Link:
 
 
 def by_addresses(config: Config, links: Mapping[Pair, Link]) -> dict[bytes, Link]:
-    """Return {a packet's source and destination address, 8 bytes: link}."""
+    """Return the links keyed by 8 bytes: the source IP address followed by the destination IP address."""
     return {
         config.sites[source].address.packed + config.sites[target].address.packed: link
         for (source, target), link in links.items()

@@ -64,8 +64,10 @@ def _is_in(interface: Mapping[str, list[Mapping[str, str]]], net: IPv4Network) -
 
 
 def forbid_forwarding(published: Sequence[Published], edge: Leg | None) -> None:
-    """Drop all forwarded packets, except from and to TUN devices, and published ports on `edge`. Raises
-    SetupError."""
+    """Install firewall rules that drop forwarded packets. Raises SetupError.
+
+    The rules still allow packets to and from TUN devices, and packets for published ports on the interface `edge`.
+    """
     run(["iptables-restore", "--noflush"], stdin=firewall(published, edge))
     if edge is None:
         return

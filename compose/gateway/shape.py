@@ -66,7 +66,7 @@ class Shape:
         return self._in_force
 
     def shape(self, how: Mapping[str, float]) -> None:
-        """Add disturbances. A probability or a delay of 0 ends one. See checked()."""
+        """Add the disturbances in `how` (see checked()). A probability or delay of 0 removes that disturbance."""
         self._in_force = {harm: value for harm, value in (self._in_force | dict(how)).items() if value}
         self._change()
 

@@ -1,4 +1,4 @@
-"""A TUN device: packets that the kernel routes into it are read here, and written packets are routed on."""
+"""Access to a TUN device. Reading returns the packets routed into it, and writing gives packets back to the kernel."""
 
 from __future__ import annotations
 
@@ -24,8 +24,10 @@ def open_tun(name: str) -> int:
 
 
 def flip_bit(packet: bytes, where: float) -> bytes | None:
-    """Return the packet with one bit flipped after its IP header, at `where` (0 to 1), or None if nothing
-    follows the header. The checksum stays, so that the receiver can notice."""
+    """Return the packet with one bit of its IP payload flipped, or None if it has no payload.
+
+    `where` is the bit's relative position, from 0 to 1. The checksum is not updated, so the receiver can see the error.
+    """
     header_bytes = (packet[0] & 0x0F) * 4
     bits = (len(packet) - header_bytes) * 8
     if bits <= 0:

@@ -1,8 +1,8 @@
-"""Makes each site's name resolve to its home address, in all containers.
+"""Makes each site's name resolve to the site's address in its own cloud, in all containers.
 
-The engine's DNS would answer with a node's interface in the caller's own cloud. The engine also writes all of a
-container's own interfaces into /etc/hosts, and removes the names of a network's members from that file when the
-container is disconnected from the network.
+Docker's name resolution cannot be used. Its DNS returns the address that a node has in the caller's cloud. Docker also
+writes all of a container's own addresses into /etc/hosts. And when a container is disconnected from a network, Docker
+removes the names of that network's members from the file.
 """
 
 from __future__ import annotations

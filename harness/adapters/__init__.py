@@ -1,1 +1,1 @@
-"""Fits each kind of system to the phases of a run: a user's class, and the orchestrator."""
+"""Adapts user-defined systems and the orchestrator to the interface that a run needs."""

@@ -16,7 +16,7 @@ WAYS: dict[str, type[Any]] = {"hosts": HostsCluster, **OF_USERS, **CLUSTERS}
 
 
 class Least:
-    """A user's class without any method that only some faults need."""
+    """A minimal system class. It has none of the optional methods that some faults need."""
 
     faults = dict.fromkeys(FAULTS)  # the commands for a system that runs already
 

@@ -215,7 +215,7 @@ class _Phases:
         return {}
 
     async def end(self, *, recovered: bool) -> RunFacts:
-        """Read everything once more, and leave time to see every follower apply the last commands."""
+        """Make the final reads, and wait so that every follower has time to apply the last commands."""
         if not recovered:
             return {}
         applied_s = now_s() + APPLIED_WITHIN_S
@@ -233,7 +233,7 @@ class _Phases:
         return all(states[-1]["workers"].get(worker) == "online" for worker in workers)
 
     def _settled(self) -> bool:
-        """Return whether every node answers, and has applied what any of them has committed."""
+        """Return whether every node answers and has applied the log up to the highest commit index of any node."""
         said = self._watch.status.values()
         if len(said) < len(self._cluster.nodes):
             return False

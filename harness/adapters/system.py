@@ -465,7 +465,7 @@ def backend_of(system: Any, network: str | None = None) -> Backend:
 def new_cluster(
     system: Description, network: str | None, seed: int, nodes: int, directory: Path, **how: Any
 ) -> Described:
-    """Make the cluster of a run or of a scripted test. how: as SystemCluster takes it"""
+    """Create the cluster for a run or a scripted test. `how` holds keyword arguments for SystemCluster."""
     backend = backend_of(system, network)
     if not system.is_local:  # its clients have no links
         how = {name: value for name, value in how.items() if name not in ("clients", "scripted", "decrypt")}
@@ -504,7 +504,7 @@ def misspelled(system: Any) -> list[str]:
 
 
 def _is_users(module: Mapping[str, Any]) -> bool:
-    """Return whether a module, given by its variables, is neither the harness nor the standard library."""
+    """Return whether a module is outside both the harness and the standard library. module: its globals"""
     package, _, rest = str(module.get("__name__")).partition(".")
     if package == "crosswind":
         return rest.removeprefix("system.") in (*SYSTEMS, "example")

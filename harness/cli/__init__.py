@@ -209,7 +209,7 @@ def _options(words: list[str]) -> argparse.Namespace:
 
 
 def _parser(asked: str) -> argparse.ArgumentParser:
-    """Make a parser of all commands, with the arguments of the one that is used."""
+    """Build a parser that knows all subcommands, but has the arguments of only the subcommand `asked`."""
     from crosswind.checkers.cli import Parser
 
     parser = Parser(

@@ -1,9 +1,9 @@
-"""Injects one fault into containers or processes that run already, and heals it: `crosswind fault` behind the scenes.
+"""The child process of `crosswind fault`. It injects one fault into running containers or processes, and heals it.
 
     python -m crosswind.harness.cli.fault_process '{"kind": "pause", …}'
 
-This process is in a session of its own. It heals the fault after some time, when a signal asks it to, and when its
-stdin ends: the command that has started it has ended then, even if by `kill -9`.
+This process runs in its own session. It heals the fault when the time is up, when it receives a signal, or when its
+stdin closes. A closed stdin means that the parent command has ended, even if it was killed with `kill -9`.
 """
 
 from __future__ import annotations
@@ -63,9 +63,9 @@ class Fault:
 
 
 async def carry_out(asked: Asked, over: asyncio.StreamReader) -> int:
-    """Inject the fault, wait, and heal it; return the exit code. Raises ClusterError.
+    """Inject the fault, wait, heal the fault, and return the exit code. Raises ClusterError.
 
-    over: ends when the fault is to end
+    over: a stream that reaches EOF when the fault must end
     """
     words = [word for side in asked.sides for word in side]
     cluster = (

@@ -193,7 +193,7 @@ def _drive(hunt: Hunt, executor: Executor, at_a_time: int) -> bool:
 
 
 def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
-    """Return the options, and the outcomes so far. Flags replace the options of a hunt that is resumed."""
+    """Return the hunt's options and earlier outcomes. When a hunt is resumed, flags override its saved options."""
     values = {name: getattr(flags, name) for name in Options.__struct_fields__}
     given = {name: tuple(it) if isinstance(it, list) else it for name, it in values.items() if it is not None}
     if flags.resume:

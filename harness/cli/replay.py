@@ -52,7 +52,7 @@ def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_shrink(options: argparse.Namespace) -> int:
-    """Return the exit code: 0 done, 1 the run shows no violation. Raises RecordError."""
+    """Shrink a failed run. Return exit code 0, or 1 if the run shows no violation. Raises RecordError."""
     was = saved.of_run(options.run, simulated=False)
     try:
         if was.tuning is None:
@@ -86,7 +86,7 @@ def add_replay_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_replay(options: argparse.Namespace) -> int:
-    """Return the run's own exit code, or 1 if it took other steps. Raises RecordError."""
+    """Replay a run. Return the exit code of its verdict, or 1 if the replay diverged. Raises RecordError."""
     from crosswind.harness.search.replay import PartedError, replay  # with gRPC
 
     try:

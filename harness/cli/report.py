@@ -45,7 +45,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _report_unjudged(path: Path) -> Path:
-    """Judge and report a run that still goes on, or whose harness was killed."""
+    """Judge a run that is still in progress or whose harness was killed, and write its report."""
     from crosswind.harness.judging.judge import judge
 
     saved = skim(path)
@@ -55,7 +55,7 @@ def _report_unjudged(path: Path) -> Path:
 
 
 def has_browser() -> bool:
-    """Return whether a browser can show a window. Without a display, Python would start one in the terminal."""
+    """Return whether a graphical browser can be opened. Without a display, Python would start a text browser."""
     return sys.platform in ("darwin", "win32") or any(
         os.environ.get(name) for name in ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")
     )

@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:  # noqa: RET503
-    """Replace this process by the command, running on the clients' host of a new set of hosts. Raises PlanError."""
+    """Create a new set of hosts, and replace this process with the command on the clients' host. Raises PlanError."""
     program = options.command or [os.environ.get("SHELL") or "sh"]
     if shutil.which(program[0]) is None:
         raise PlanError(f"{program[0]}: no such program; to start a system's nodes, give --system")

@@ -220,7 +220,7 @@ def _summary(tally: Tally) -> str:
 
 
 def _keep(campaign: Campaign, tally: Tally, most: int) -> list[Path]:
-    """Run the first failures again and save them, as far as the disk allows; return their run directories."""
+    """Rerun and save up to `most` failed seeds, and return their run directories. Stop if a run cannot be saved."""
     kept = []
     for one in sorted(tally.found, key=lambda one: one.plan.seed)[:most]:
         try:
@@ -320,7 +320,7 @@ def add_mutant_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run_mutants(options: argparse.Namespace) -> int:
-    """Return the exit code: 0 every mutant was found, 1 not. Raises PlanError, OptionError."""
+    """Test the mutants. Return exit code 0 if all were detected, and 1 otherwise. Raises PlanError, OptionError."""
     chosen = [_mutant(name) for name in options.mutant] if options.mutant else list(MUTANTS.values())
     if options.list:
         width = max(map(len, MUTANTS))

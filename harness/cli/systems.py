@@ -1,4 +1,4 @@
-"""`crosswind systems`: the systems that Crosswind describes, what can be tested of each, and how fast that is here."""
+"""`crosswind systems`: lists the built-in systems, what can be tested on each, and their speed on this machine."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    """Print a paragraph on each system. Raises PlanError before that if there is no such system."""
+    """Print a paragraph about each system. If a name is unknown, raise PlanError before printing anything."""
     words = options.systems or SYSTEMS
     for word in words:
         subject(word)
@@ -92,7 +92,7 @@ def describe(word: str) -> list[str]:
 
 
 def versions(requires: Mapping[str, str]) -> str:
-    """Return the version of each part, or else the parts that are missing."""
+    """Return a text with the version of each requirement. If any are not installed, list those instead."""
     missing = [Path(name).name for name in requires if lacks(name)]
     if missing:
         return f"not installed: {', '.join(missing)}"
@@ -151,7 +151,7 @@ def measure(word: str) -> list[str]:
 
 
 def first_operation_s(plan: Plan) -> float:
-    """Return the time from a command to the first operation that succeeds."""
+    """Start a run, and return the seconds from launching its command to its first successful operation."""
     with temporary() as folder:
         words = [f"--system={plan.system}", f"--workload={plan.workload}", "--nemesis=none", "--time-limit=3"]
         began_ns = time.monotonic_ns()

@@ -1,4 +1,4 @@
-"""Lets the rate of a load follow what the system can do within a share of one core (--rate=auto)."""
+"""Adapts the load's rate to what the system can handle while using only a fraction of one core (--rate=auto)."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class AutoRate:
         self._unanswered = 0  # intervals in a row
 
     def adjust(self, ok_s: float, unknown_s: float, cores: float) -> None:
-        """Set the rate from the last interval's successes and unknown outcomes per second, and the cores it used."""
+        """Update the rate from the measurements of the last interval.
+
+        ok_s, unknown_s: the successful operations and the unknown outcomes per second. cores: the CPU usage in cores
+        """
         if self._recorder.faults or ok_s > unknown_s:
             self._unanswered = 0
         elif unknown_s:

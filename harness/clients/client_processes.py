@@ -1,8 +1,8 @@
 """Runs a system's Client in other processes, for clients that need more CPU than one Python process has.
 
-Only the calls move. The harness still draws, times and records every operation, so each workload keeps its one state,
-and the history its one order and clock. A client is a thread in one of the processes, with a socket to its stand-in
-in the harness. The processes end when the harness does.
+Only the client's calls run there. The harness still generates, times and records every operation. So each workload has
+a single state, and the history has a single order and clock. Each client is a thread in one of the processes, connected
+by a socket to a stand-in object in the harness. The processes end when the harness ends.
 """
 
 from __future__ import annotations
@@ -146,7 +146,10 @@ def _listed(system: Description) -> tuple[type[Exception], ...]:
 
 @cache
 def _namesake(name: str, listed: type[Exception]) -> type[Exception]:
-    """Return a class that stands for an exception of another process, since many cannot be pickled."""
+    """Create a subclass of `listed` named `name`, to represent an exception from another process.
+
+    The original exception is not sent, since many exceptions cannot be pickled.
+    """
     return type(name, (listed,), {it: getattr(Exception, it) for it in ("__init__", "__str__", "__repr__")})
 
 

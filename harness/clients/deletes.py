@@ -1,8 +1,8 @@
-"""Decides before the first operation whether a workload deletes.
+"""Decides, before the first operation, whether a workload uses delete operations.
 
-A client may have a method `delete` or `remove` for another purpose, such as a helper that sends an HTTP request. Taken
-for a delete, it would make a correct system look broken. So the method is first tried outside the history, while no
-recorded data exists that it could destroy. If it works at any node, it is used at all of them.
+A client may have a `delete` or `remove` method for another purpose, such as sending an HTTP request. Using that method
+as a delete would make a correct system look broken. So the method is tried first, without recording the calls, and
+before there is recorded data that it could destroy. If it works on any node, it is used on all nodes.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ EMPTY_PAUSE_S, FAILED_PAUSE_S = 0.02, 0.25
 
 
 class Asking(Protocol):
-    """A client that carries out one operation at a time. invocation: the index of its last invocation"""
+    """A client that runs one operation at a time. invocation: the history index of its last invocation"""
 
     invocation: int
 
@@ -24,7 +24,10 @@ class Asking(Protocol):
 
 @dataclass
 class Drained:
-    """How a drain ended. ops: its invocations that succeeded. unfinished: why it did not finish; "" if it did"""
+    """The result of a drain.
+
+    ops: the history indices of its successful invocations. unfinished: why it did not finish, or "" if it finished
+    """
 
     ops: list[int] = field(default_factory=list)
     unfinished: str = ""
@@ -40,10 +43,10 @@ async def run_drain(
     now_s: Callable[[], float],
     is_refusal: Callable[[Op], bool] = lambda answer: False,
 ) -> Drained:
-    """Run a drain until it has read everything. After a failure, restart it, since its client has been replaced.
+    """Run a drain until it has read everything. Restart the drain after a failure, since a failure replaces the client.
 
-    declines:   errors that are ordinary answers
-    is_refusal: recognises the refusal of a follower, which need not serve
+    declines:   the errors that count as normal answers
+    is_refusal: returns whether an answer is a follower's refusal. Followers are not required to serve reads
     """
     drained, deadline_s, last = Drained(), now_s() + within_s, ""
     reads: Reads | None = None

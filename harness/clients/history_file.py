@@ -39,9 +39,9 @@ class Entry(msgspec.Struct, gc=False):
 
 
 class HistoryFile:
-    """A new history.jsonl. What was flushed survives the end of this process.
+    """A writer for a new history.jsonl. Flushed entries survive the end of this process.
 
-    After a failed write it refuses all others, so that the history has no gap. Raises RecordError.
+    After one write fails, all later writes are refused, so that the history has no gap. Raises RecordError.
     """
 
     def __init__(self, path: Path) -> None:

@@ -41,16 +41,16 @@ RECONNECT_S = 0.02
 class Load:
     """The client processes of one workload. `run` returns when the time is up and every process has stopped.
 
-    If a workload talks to a role of its own, one extra process writes to the system's usual nodes, so that the
-    history covers those too.
+    If the workload uses a special role, one extra process writes to the system's regular nodes, so that the
+    history covers those nodes too.
 
-    clients: makes the clients; older programs give only the cluster
-    first:   if several workloads share a run, the first one's load. Its `run` and `recover` act for all of them
+    clients: the factory for clients. Older programs omit it and pass only the cluster
+    first:   the load of the first workload, if a run has several. Its `run` and `recover` act for all workloads
 
-    loads:   the loads of all workloads. facts: what they have found out for the run
-    prefix:  the prefix of its operations' names in the history
-    besides: further processes, which work until the event is set
-    last_write: the value of the last write that was acknowledged, or None
+    loads:   the loads of all workloads. facts: the information that these loads have collected about the run
+    prefix:  the prefix of this workload's operation names in the history
+    besides: functions that run as additional processes, until the event passed to them is set
+    last_write: the value of the last acknowledged write, or None
     """
 
     def __init__(
@@ -218,10 +218,11 @@ class Load:
         *,
         ask_twice: bool = False,
     ) -> int:
-        """Get one operation from each of `draws` to succeed, in order. Return how many did, each within `deadline_s`.
+        """Retry an operation from each function in `draws` until it succeeds. Return how many functions succeeded.
 
-        The client follows the leader, or goes from worker to worker. Each retry draws a new operation: an uncertain
-        write may have happened, and if a value is written twice, a read does not show which write it saw.
+        The functions are used in order, and each gets `deadline_s` seconds. The client follows the leader, or tries the
+        workers in turn. Each retry generates a new operation, because an uncertain write may have taken effect. If the
+        same value were written twice, a read would not show which write it saw.
         """
         deadline = now_s() + deadline_s
         done = 0
@@ -237,7 +238,7 @@ class Load:
         return done
 
     def caller(self, node: str | None = None, *, final: bool = False) -> Caller:
-        """Return a client for single operations, at this node or at any."""
+        """Return a client for single operations. It uses `node`, or any node if `node` is None."""
         extra_s = getattr(self.workload, "long_read_s", 0.0)
         return Caller(self, Slot(0, self._site, node, role=self.workload.role, extra_s=extra_s), final=final)
 
@@ -246,7 +247,10 @@ class Load:
         return self._clients.make(Slot(0, node), self._new_process())
 
     def probes(self) -> dict[str, Callable[..., Operation]]:
-        """Return functions that draw a write for a client and, if the workload has one, a read."""
+        """Return {"write": function, "read": function}, where each function generates one operation for a client.
+
+        The key "read" is missing if the workload has no suitable read.
+        """
         read = self.workload.probe()
         return {"write": self._draw_write, **({"read": partial(_same, read)} if read else {})}
 
@@ -327,7 +331,7 @@ class Load:
         return _method(self.workload, "draw_for")(client, self._draws, reads_only=slot.reads_only)  # type: ignore[no-any-return]
 
     def _draw_write(self, client: Client | None = None) -> Operation:
-        """Draw a write for the system's usual nodes."""
+        """Generate a random write for the system's regular nodes, as opposed to a workload's special role."""
         workload = self._by_role[""]
         return _draw_one(workload, workload.write, self._draws, client)
 
@@ -384,9 +388,9 @@ class Load:
 
 
 class Caller:
-    """A client for one operation after another. After an unknown outcome it goes on as a new process.
+    """A client that runs one operation at a time. After an unknown outcome, it continues with a new process id.
 
-    invocation: the index of its last invocation. ok: how many of its operations succeeded
+    invocation: the history index of its last invocation. ok: how many of its operations succeeded
     """
 
     def __init__(self, load: Load, slot: Slot, *, final: bool = False) -> None:

@@ -1,8 +1,8 @@
-"""Finds out, before any fault, whether a client keeps two workloads in the same data.
+"""Detects, before any fault, whether a client uses the same data for two workloads.
 
-A client may make its ids by incrementing its counter, or watch all keys. Each workload is then correct alone, but
-together they would look like a broken system. So each workload writes in turn while the others read. A client
-that lists all keys shows no change when another workload overwrites one, but it shows that key.
+For example, a client may generate ids by incrementing its counter, or may watch all keys. Each workload is then correct
+alone, but together they would make the system look broken. So the workloads write one at a time, while the others read.
+If a client lists all keys, an overwrite does not change the list, but the other workload's key appears in the list.
 """
 
 from __future__ import annotations

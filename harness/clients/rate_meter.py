@@ -23,9 +23,9 @@ SAMPLE_EVERY_S = 0.25
 
 
 class RateMeter:
-    """Measures where the clients' time goes.
+    """Measures how the clients spend their time.
 
-    An operation counts as fault-free ("calm") if no fault was active since its slot's last success.
+    An operation is fault-free ("calm") if no fault has been active since the last success in the same client slot.
 
     clients_cpu_s: returns the mean CPU time of the client processes, if there are any
     """
@@ -49,7 +49,10 @@ class RateMeter:
         return self._auto.rate if self._plan.rate == AUTO_RATE else self._plan.least_rate
 
     def note(self, slot: int, woke_ns: int, invocation: Entry, completion: Entry, pause_s: float) -> None:
-        """Count an operation. woke_ns: when its draw began. pause_s: the back-off that its answer causes"""
+        """Count a completed operation.
+
+        woke_ns: when the client began to generate it. pause_s: how long the client backs off after this answer
+        """
         recorder, ended_ns = self._recorder, completion.time_ns
         self._operations += 1
         if self._fault_steps[slot] == recorder.fault_steps:

@@ -104,7 +104,10 @@ class Recorder:
         *,
         flush: bool = True,
     ) -> Entry:
-        """Record any operation. flush: False lets it share one system call with the next, or wait for `flush`"""
+        """Record an operation of any kind.
+
+        With flush=False, it is buffered until the next write or `flush` call, which saves a system call.
+        """
         with self._lock:
             op = Entry(self.length, self.now_ns(), process, kind, f, value, node, error, witness)
             if self._file is None:

@@ -1,10 +1,10 @@
-"""Makes the reads that the load would seldom make at the right moment: after a restart, and at a paused node.
+"""Adds reads at two moments that the load usually misses: after a restart, and while a node is paused.
 
-The load never returns to a retired key. Without these reads, what a crash has lost would show only in the final reads,
-many faults later.
+The load never reads a key again once it has stopped using it. Without these extra reads, data lost in a crash would be
+noticed only in the final reads, many faults later.
 
-A resumed leader believes for a moment that it still leads. A stale read needs a request that began after the failover
-and waits at that node. The load's clients seldom have one, since they are all blocked from the start of the pause.
+After a pause, an old leader briefly believes that it still leads. It can serve a stale read only if a request sent
+after the failover is waiting there. The load rarely sends one, since its clients are all blocked once the pause begins.
 """
 
 from __future__ import annotations
@@ -52,9 +52,9 @@ class Rereads:
             await sleep(POLL_S)
 
     async def at_pauses(self, node: str, stop: asyncio.Event) -> None:
-        """While a node is paused, ask it for the key that the other nodes have written last.
+        """While a node is paused, send it a read of the key that was most recently written through the other nodes.
 
-        A new connection would be served too late. So the client also reads once after each fault, which keeps it open.
+        A new connection would be served too late. So the client also reads once after each fault, to stay connected.
         """
         load, force = self._load, in_force(self._cluster)
         before, connected_at = load.last_write, -1

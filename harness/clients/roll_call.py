@@ -1,7 +1,7 @@
-"""Asks every node before and after the faults, so that one answering node cannot hide a replica that is stuck.
+"""Probes every node before and after the faults (a roll call), so that a working node cannot hide a stuck replica.
 
-The first call learns how healthy nodes answer: they serve, or they refuse as followers. In the last call every node
-must answer in one of these ways again, and the nodes that serve get the final reads.
+The first roll call learns how healthy nodes answer: they serve requests, or refuse them as followers. In the last roll
+call, every node must again answer in one of these ways. The final reads go to the nodes that serve requests.
 """
 
 from __future__ import annotations
@@ -195,9 +195,10 @@ class RollCall:
     async def _read_all(
         self, caller: Caller, reads: Sequence[tuple[str, Value]], late_s: float, now_s: Callable[[], float]
     ) -> list[int | None]:
-        """Return the invocation that answered each read, or None. Leaves out reads that a follower refuses.
+        """Run the reads, and return the history index of each read's invocation, or None if it got no answer in time.
 
-        late_s: until then, a read that lacks acknowledged elements is repeated
+        Reads that a follower refuses are omitted.
+        late_s: until this time, a read is repeated if its result lacks acknowledged elements
         """
         node = caller.pinned
         refusals = self._healthy("read", node) if node else set()
@@ -219,7 +220,7 @@ class RollCall:
         return found
 
     def _manner(self, answer: Op) -> Manner:
-        """Describe an answer without the names, addresses and numbers in which followers' refusals differ."""
+        """Classify an answer. Ignore names, addresses and numbers, so that all followers' refusals compare equal."""
         if answer.type == "ok" or answer.error in self._workload.declines:
             return SERVED
         words = re.findall(r"[\w-]+(?:\.[\w-]+)*", answer.error or "")
@@ -228,7 +229,7 @@ class RollCall:
         ]
 
     def serves_reads(self, node: str) -> bool:
-        """Return whether the node is one of several, and answered reads before the faults."""
+        """Return whether clients use several nodes and this node answered reads before the faults."""
         return len(self._served) > 1 and self._before.get("read", {}).get(node) == SERVED
 
     def caller(self, node: str | None = None, *, final: bool = False) -> Caller:

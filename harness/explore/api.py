@@ -235,7 +235,7 @@ def explore(
 
 
 def _why_one_job(system: Any, is_other_search: bool) -> str:
-    """Return why the trials cannot run side by side, if they cannot."""
+    """Return the reason why the trials cannot run in parallel, or "" if they can."""
     if is_other_search:
         return "races and disk calls are explored by one job"
     return why_one_cluster(system)

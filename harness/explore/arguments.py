@@ -61,7 +61,7 @@ def print_services(system: Any) -> None:
 
 
 def network_of(system: Any, given: str | None) -> str | None:
-    """Return the network for `start`. A Compose file gets the proxies, even if its class names `nodes`."""
+    """Return the `network` argument for `start`. A Compose system uses proxies by default, even if it has `nodes`."""
     said = Description.of(system)
     return (
         SIDE_CONTAINER if said.way == "compose" and said.nodes and given in (None, AUTO, PROXIES) else given
@@ -69,7 +69,7 @@ def network_of(system: Any, given: str | None) -> str | None:
 
 
 def why_one_cluster(system: Any) -> str:
-    """Return why no two clusters of a system can run at once; "" if they can."""
+    """Return the reason why only one cluster of this system can run at a time, or "" if several can."""
     said = Description.of(system)
     if said.way == "compose" and said.keep_ports:
         return "only one cluster at a time can have the published ports"

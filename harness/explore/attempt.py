@@ -1,9 +1,12 @@
-"""One attempt at a trial: what the search learns from it, and whether the machine may have caused its failure.
+"""The result of one attempt at a trial, and whether the host machine may have caused its failure.
 
-If a failure does not come back and it missed a deadline during a stall, the trial gets the outcome of the repetition.
-If it missed a deadline beside other clusters, or gave a wrong answer during a stall, it is also reported as a gap.
-Any other failure that does not come back is FLAKY.
-A confirmation that misses a deadline during a stall is repeated. After three such tries the trial is FLAKY.
+A failed trial is repeated. If the repetition does not fail, the trial's outcome depends on the first failure:
+
+- A missed deadline while the machine stalled: the trial gets the outcome of the repetition.
+- A missed deadline while other clusters ran, or a wrong answer during a stall: the same, and a gap is reported.
+- Any other failure: the trial is FLAKY.
+
+If the repetition itself misses a deadline during a stall, it is run again. After three such tries the trial is FLAKY.
 """
 
 from __future__ import annotations
@@ -28,10 +31,10 @@ _OF_TIME = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECA
 
 @dataclass(slots=True)
 class Attempt:
-    """A trial, and the state of its `Runner` afterwards. It may come from another process.
+    """A trial, and the state of its `Runner` afterwards. The attempt may have run in another process.
 
-    was_hit: whether a fault had hit the cluster before. is_crowded: whether it ran beside other clusters
-    stall_s: the longest stall of the machine meanwhile, or 0
+    was_hit: whether an earlier fault had hit the cluster. is_crowded: whether other clusters ran at the same time
+    stall_s: the longest stall of the machine during the attempt, or 0
     """
 
     trial: Trial
@@ -46,12 +49,12 @@ class Attempt:
 
     @property
     def is_late(self) -> bool:
-        """Tell whether it has failed by missing a deadline, and not by a wrong answer."""
+        """Return whether the trial failed because it missed a deadline, and not because of a wrong answer."""
         return bool(_OF_TIME.search(self.trial.error))
 
     @property
     def doubt(self) -> str:
-        """Return the machine's trouble that can explain the failure, such as a stall; "" if there was none."""
+        """Describe a problem of the host machine that could explain the failure, such as a stall, or return ""."""
         if self.stall_s:
             return f"while the machine stalled for {self.stall_s:.1f} s"
         return "beside other clusters" if self.is_crowded and self.is_late else ""

@@ -1,12 +1,12 @@
-"""Tells whether a scenario has ended only because its own client saw the injected fault.
+"""Decides whether a scenario failed only because its own client saw the injected fault.
 
-These errors of a scenario count:
+That is true for these errors:
 
-- A broken connection or gRPC's UNAVAILABLE, if the fault hit the test's own connection or a role that the test
+- A broken connection or gRPC's UNAVAILABLE, if the fault hit the test's own connection, hit a role that the test
   called, or restarted a server.
-- A timeout there, under `hang` and `late-reply`.
-- The error that `error-reply` gave to the test itself. That includes an `assert` of nothing but the response's
-  status. No other AssertionError counts.
+- A timeout in the same situations, if the fault is `hang` or `late-reply`.
+- The error that `error-reply` returned to the test itself. This includes a failed `assert` that checks only the
+  response's status, but no other AssertionError.
 """
 
 from __future__ import annotations

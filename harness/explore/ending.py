@@ -37,7 +37,7 @@ def search_within(
 
 @contextmanager
 def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]:
-    """Write the report however the block ends. After Ctrl-C, print the summary too."""
+    """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     try:
         yield

@@ -30,7 +30,7 @@ def log_lines(text: str, hide: Callable[[str], str]) -> list[str]:
 
 
 def describe(trial: Trial, outcome: Outcome, error: BaseException, hide: Callable[[str], str]) -> None:
-    """Put an error into a trial, with the user's line that raised it."""
+    """Store the outcome and the error message in `trial`, with the line of user code that raised the error."""
     message, *more = hide(_COLOUR.sub("", str(error))).strip().split("\n")
     if message.endswith(":"):  # it announces the next lines, as gRPC's does with its status
         message = " ".join([message, *map(str.strip, more[:2])])

@@ -1,8 +1,8 @@
-"""Orders the trials, and confirms their failures.
+"""Decides the order of the trials, and confirms their failures.
 
-A trial is a run with a fault, a run without one, and the return of every regular exchange. The next fault comes
-only after that, since it could hide the damage: a crash, for example, repairs a process. So trials share a cluster
-while they pass, but no trial depends on another, and they can be tried in any order.
+A trial runs the scenario with a fault, runs it without a fault, and waits until every regular exchange occurs again.
+The next fault is injected only after that, since it could hide the damage. For example, a crash restarts a broken
+process. So passing trials share a cluster, but no trial depends on another, and they can run in any order.
 """
 
 from __future__ import annotations
@@ -142,7 +142,7 @@ class Explorer:
     def _try_all(
         self, planned: Sequence[Point], in_order: Sequence[Point], until_s: float = math.inf
     ) -> None:
-        """Try the points. Jobs make the first attempts. Second attempts run in this process, once all jobs are idle."""
+        """Try the fault points. Workers make the first attempts, and this process retries once all workers are idle."""
         self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
         self._progress.total += len(planned)
         jobs, waiting, unsettled = self._jobs, deque(in_order), deque[tuple[Point, Attempt | None]]()
@@ -231,7 +231,7 @@ class Explorer:
     def _run(self, point: Point, made: Attempt | None = None) -> Attempt:
         """Run a trial, unless `made` already holds the attempt of a worker process.
 
-        A regular call that stops after the fault is a failure only if it continues on a cluster without faults.
+        If a regular call stops after the fault, check whether it also stops without faults. If so, it is not a failure.
         """
         made = made or attempt(self._runner, point, self._regular)
         if doubted := {*made.trial.vanished} - self._lasting:
@@ -253,9 +253,9 @@ class Explorer:
             self._passed[point] = made.faulted
 
     def _excuse_timers(self) -> None:
-        """Record the faults that hit a periodic background exchange only after the scenario's checks had run.
+        """Record the faults that hit a periodic background exchange after the scenario's checks had already run.
 
-        These faults are still checked, by the run of the scenario that follows them.
+        The effect of such a fault is still checked, by the next run of the scenario.
         """
         passed = {it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point}
         checked = {_aim(point) for point, is_late in passed.items() if not is_late}

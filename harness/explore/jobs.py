@@ -1,8 +1,8 @@
-"""Makes the first attempts at trials on several clusters at once, each in a process of its own.
+"""Runs the first attempts of trials on several clusters in parallel, with one worker process for each cluster.
 
-The processes are forks, since a scenario is often a closure over fixtures. They begin before the first cluster does,
-so they inherit none of its threads and pipes, and nothing that the scenario has opened. They decide nothing: the
-explorer repeats what did not pass on its own cluster, while they rest.
+The workers are forked, since a scenario is often a closure over fixtures. They are forked before the first cluster
+starts, so they inherit none of its threads and pipes, and nothing that the scenario has opened. Workers do not decide
+that a trial failed. If a trial does not pass, the explorer repeats it on its own cluster while the workers are idle.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Finds the exchanges that only some runs have, such as those of a batch that is written in every fifth run.
+"""Finds the exchanges that occur only in some runs, such as a batch write in every fifth run.
 
-The first runs do not show them, but the trials do. There they look like a part of the recovery from a fault.
-So the scenario runs without faults again, and the exchanges that come back join the plan.
+The initial runs miss these exchanges. They appear later in trials, where they look like part of the recovery from a
+fault. So the scenario is run again without faults, and the exchanges that occur again are added to the plan.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ _SHIFTS = "some runs have more exchanges of this name, so the faults may have mi
 
 
 class LaterExchanges:
-    """Compares the trials with the first runs.
+    """Compares the exchanges in trials with the exchanges in the initial runs.
 
-    known: the runs from which the plan was made. timers: the calls that go on without a run
+    known: the runs from which the plan was made. timers: the calls that occur even when no scenario is running
     """
 
     def __init__(self, runner: Runner, known: Sequence[Sequence[Message]], timers: Collection[Call]) -> None:
@@ -80,9 +80,9 @@ class LaterExchanges:
         return points
 
     def _is_new(self, message: Message) -> bool:
-        """Tell whether a message's name is not in the plan.
+        """Return whether a message's name is missing from the plan.
 
-        Even a usual call can have a new name, such as the COMMIT of other statements.
+        Even a known call can have a new name. An example is a COMMIT that follows different statements.
         """
         return (message.routine or message.side == "request") and name_of(message) not in self._names
 
@@ -90,7 +90,7 @@ class LaterExchanges:
         return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
 
     def _join(self, run: Sequence[Message], selection: Selection, account: Account) -> list[Point]:
-        """Register the faults at a run's newly seen exchanges in the coverage account, and return the points to try."""
+        """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
         calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
         exchanges |= {it.exchange for it in run if self._is_new(it)}

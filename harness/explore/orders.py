@@ -1,12 +1,13 @@
-"""Decides which order of the actors' steps to try next.
+"""Decides which order (interleaving) of the actors' steps to try next.
 
-An order is known by its beginning, after which each actor goes on for as long as it can. Each trial shows the moments
-at which another actor could have gone on, and each of those is the beginning of a new order.
+An order is identified by a prefix of steps. After the prefix, each actor runs for as long as it can. Each trial shows
+the points at which another actor could have run instead. Each such point gives the prefix of a new order.
 
-Among orders with equally many switches, a switch at a step that conflicts with another actor's table or key goes
-first, and slow replies go last. Conflicts never remove an order, since views and triggers hide tables. Of equal
-functions, only the first starts first. Faults come before the orders of two switches; orders with `*` or `&`, and
-the exchanges that only a first run has, get none.
+A switch stops an actor that could continue. Among orders with equally many switches, those that switch at a conflicting
+step (one that uses another actor's table or key) are tried first, and those with slow replies last. An order without
+conflicts is still tried, since views and triggers can hide tables. If actors run the same function, only orders in
+which the first of them starts first are tried. Faults are tried before the orders with two switches. No faults are
+injected into orders marked `*` or `&`, or at exchanges that occur only in a cluster's first run.
 """
 
 from __future__ import annotations
@@ -41,10 +42,11 @@ _Access = tuple[str, int | None, bool]
 
 @dataclass(frozen=True, slots=True, order=True)
 class Order:
-    """An order to try. Orders that sort lower are tried first.
+    """An order of steps to try. Orders that sort lower are tried first.
 
-    switches: how often it stops an actor that could go on. rank: lower if those moments are at conflicting steps
-    seen: the turn and label of each step of the trial that it branches from, after `at` steps, to the turn `actor`
+    switches: how often the order stops an actor that could continue. rank: lower if the switches are at conflicts
+    seen: the (turn, label) of each step of the trial that this order branches from
+    at, actor: this order repeats the first `at` of those steps, and then gives the turn to `actor`
     """
 
     switches: int = 0
@@ -62,7 +64,7 @@ class Order:
         return self.beginning or FIRST
 
     def is_followed_by(self, choices: Sequence[Choice]) -> bool:
-        """Tell whether a trial took these steps, and whether the overtaken function could have gone on."""
+        """Return whether a trial followed this order. Any function that the order stops must have been able to run."""
         if not self.actor:
             return True
         taken = [(it.turn, it.label) for it in choices[: self.at + 1]]
@@ -73,7 +75,7 @@ class Order:
 
 
 class Orders:
-    """The orders that are known and not tried yet. Each is in the account from the moment it is known."""
+    """The queue of untried orders. Each order is added to the coverage account as soon as it is discovered."""
 
     def __init__(self, most_switches: int, account: Account, fault: Point | None = None) -> None:
         self._most, self._account, self.fault = most_switches, account, fault
@@ -89,7 +91,7 @@ class Orders:
             self._add(Order())
 
     def recovery(self, fault: Point, choices: Sequence[Choice], hit_at: int) -> Orders:
-        """Return the orders with at most one switch that branch off a trial after its fault has hit."""
+        """Return the orders that branch from a trial after its fault was triggered. Each has at most one switch."""
         orders = Orders(min(self._most, 1), self._account, fault)
         orders._endless = self._endless
         orders._branch(Order(at=hit_at), choices)
@@ -104,16 +106,16 @@ class Orders:
 
     @property
     def bound(self) -> int:
-        """Return the number of switches up to which every order was tried, or -1."""
+        """Return the largest n such that all orders with at most n switches were tried, or -1 if there is none."""
         return min(self._missed, self.next_switches) - 1
 
     def take(self) -> Order:
         return heapq.heappop(self._queue)
 
     def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
-        """Record in the account that an order was not checked.
+        """Record in the coverage account that an order was not checked.
 
-        choices: those of the order's trial. Later orders do not wait for the end of a poll that this trial waited for
+        choices: the steps of the order's trial. If it waited for a polling loop to end, later orders will not wait
         """
         self._endless.update(it.poll[1:] for it in choices if it.poll and it.polls)
         self._missed = min(self._missed, order.switches)
@@ -192,7 +194,7 @@ class Orders:
     ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
         """Yield the variants of a step: with fewer polls before it, with a slow reply, or together with another step.
 
-        Each is (mark in the order's notation, number of switches, the steps before it, the last turn).
+        Each variant is (its mark in the order notation, its number of switches, the preceding steps, the last turn).
         """
         choice = choices[at]
         counts = range(len(choice.polls) - 1)
@@ -219,7 +221,10 @@ class Orders:
 
 
 def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
-    """Tell whether a polling actor yields to another here, unless the order has just forced it to keep polling."""
+    """Return whether another actor takes over from a polling actor at step `at`.
+
+    The result is False if the order forced the polling actor to keep polling in the previous step.
+    """
     before, choice = choices[at - 1], choices[at]
     was_kept = before.poll is not None and before.poll[0] == before.actor and before.actor not in before.ready
     return choice.actor != before.actor and not was_kept

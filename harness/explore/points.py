@@ -1,4 +1,4 @@
-"""Decides from runs without faults which fault to try at which exchange."""
+"""Decides which fault to try at which exchange, based on runs without faults."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def fault_names(faults: str | Sequence[str]) -> list[str]:
 class Selection:
     """The trials that the user asked for. Raises PlanError.
 
-    in_orders: for a search of races, which needs no fault, and reads `trial` itself
+    in_orders: true for a race search. Such a search needs no fault, and parses `trial` itself
     """
 
     def __init__(
@@ -113,11 +113,11 @@ class Selection:
         first_run: Sequence[Message] = (),
         polls: Collection[Name] = (),
     ) -> list[Point]:
-        """Enter each fault at each exchange of the runs in the account, and return the points to try.
+        """Add every combination of fault and exchange to the coverage account, and return the fault points to try.
 
-        immortal:  the ends of links that cannot be killed
-        first_run: the run that came before the others on their cluster
-        polls:     the names that repeat without any run
+        immortal:  the link endpoints that cannot be killed
+        first_run: the cluster's first run, which came before `runs`
+        polls:     the names of the exchanges that repeat even when no scenario is running
         """
         points, fitted, taken = [], set(), Counter[tuple[str, str, Name, bool]]()
         entered: set[tuple[str, Name]] = set()
@@ -168,9 +168,10 @@ class Selection:
         immortal: Collection[str],
         account: Account,
     ) -> list[Point]:
-        """Enter each second fault in the account, and return the pairs to try, those with a new second fault first.
+        """Add each pair of faults to the coverage account, and return the pairs to try.
 
-        recoveries: {a fault that passed: the messages that only its recovery had, each with its number since the fault}
+        Pairs come first if no earlier pair has the same second fault.
+        recoveries: {first fault that passed: [(message seen only during its recovery, its number since the fault)]}
         """
         ranks, seen = {}, Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
@@ -199,7 +200,7 @@ class Selection:
     def points(
         self, runs: Sequence[Sequence[Message]], immortal: Collection[str]
     ) -> tuple[list[Point], list[str]]:
-        """Return the points to try, and sentences on those left out."""
+        """Return the fault points to try, and sentences that describe the skipped points."""
         account = Account()
         points = self.plan(runs, immortal, account)
         for point in points:
@@ -207,7 +208,7 @@ class Selection:
         return points, account.gaps()
 
     def _why_not(self, point: Point, message: Message, taken: int) -> str:
-        """Return why a point is left out, if it is. taken: the points of its name so far"""
+        """Return the reason for skipping a fault point, or "". taken: how many points with its name were chosen"""
         if point.faults[-1].fault == "error-reply" and not message.error:
             return message.problem
         if self._single:
@@ -244,7 +245,7 @@ class Selection:
 
 
 def _moments(fault: str, message: Message) -> list[str]:
-    """Return the labels of the moments at which a fault strikes at a message: before it, and perhaps after it."""
+    """Return a label for each moment at which a fault can hit: before the message, and sometimes also after it."""
     is_sent = fault == "crash" and message.side == "request" and message.one_way
     return [message.label, *[message.label + SENT] * is_sent]
 
@@ -279,11 +280,12 @@ def _pattern(name: str, text: str | re.Pattern[str]) -> re.Pattern[str]:
 
 @dataclass(frozen=True, slots=True)
 class _Series:
-    """The exchanges of one name in a run.
+    """The exchanges in a run that have the same name.
 
-    numbers: which to try. distinct: whether these numbers skip repeats. repeats: how many others only repeat a poll
-    regular: whether every run had one. shifts: whether they differ, and their number varies from run to run
-    messages: one for each number
+    numbers: which occurrences to try. distinct: whether the numbering skips repeats
+    repeats: how many other occurrences only repeat a poll. messages: one message for each number
+    regular: whether the exchange occurred in every run
+    shifts:  whether the occurrences differ from each other, and their count also varies between runs
     """
 
     name: Name

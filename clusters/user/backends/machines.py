@@ -1,4 +1,4 @@
-"""Any system on other machines, one for each node, over SSH (ssh/)."""
+"""Runs any system on remote machines over SSH (see ssh/), with one machine for each node."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ from crosswind.system.interface import Address, Node
 
 
 def abilities(system: Description, needs: Collection[str]) -> list[str]:
-    """Return what machines must allow (ssh/fleet.py) for a system, and for faults with these capabilities."""
+    """Return the features (see ssh/fleet.py) that the machines must support for this system and its faults.
+
+    needs: the capabilities that the faults need
+    """
     wanted = {
         "hosts": system.network == "hosts",
         "links": not (BETWEEN_NODES | WITH_CLIENTS).isdisjoint(needs),
@@ -41,7 +44,7 @@ def abilities(system: Description, needs: Collection[str]) -> list[str]:
 
 
 def required(system: Description, role: str) -> dict[str, str]:
-    """Return `requires` of a system and of one of its roles."""
+    """Return the system's `requires` dict, merged with the `requires` dict of the given role."""
     return {**system.requires, **(system.parts[role].requires if role in system.parts else {})}
 
 
@@ -57,10 +60,10 @@ def not_installed(machine: str, requires: Mapping[str, str], found: Collection[s
 
 
 class SshCluster(HasNetwork, SystemCluster):
-    """A cluster with one node on each of the first `machines`, reached over SSH.
+    """A cluster whose nodes run on remote machines over SSH. Each node gets one of `machines`, in order.
 
-    Here and on each machine, a link with the same path leads to the cluster's directory. So `start` can write files
-    and name them, and the logs that arrive lie where those of local nodes do.
+    A symbolic link to the cluster's directory has the same path on this host and on every machine. So `start` can
+    write files and refer to them by path, and fetched logs are stored in the same place as the logs of local nodes.
 
     needs: the capabilities that the run's faults need
     """
@@ -100,7 +103,10 @@ class SshCluster(HasNetwork, SystemCluster):
         """Do nothing: the disks are on the remote machines, which are checked when they are connected."""
 
     def machines(self) -> Facts:
-        """Return {node: what the report says of its machine}. "lost": why the harness gave it up, or ""."""
+        """Return {node: facts about its machine} for the report.
+
+        The fact "lost" is the reason why the harness stopped using the machine, or "".
+        """
         return {
             node: {
                 "name": it.name,
@@ -116,7 +122,7 @@ class SshCluster(HasNetwork, SystemCluster):
     # Starting and stopping.
 
     async def _supervise(self) -> None:
-        """Start a local supervisor too, which measures how late this host is."""
+        """Connect to the machines, and start a local supervisor, which measures this host's scheduling delays."""
         self._data_dir.mkdir(parents=True, exist_ok=True)
         self._hosts_file = self._data_dir / "hosts.names" if names.own_mounts() else None
         self._undo.callback(setattr, self, "_data_dir", self._data_dir)
@@ -196,7 +202,7 @@ class SshCluster(HasNetwork, SystemCluster):
     # Processes.
 
     async def _ask(self, verb: str, *, timeout_s: float = 15.0, **arguments: Any) -> Facts:
-        """Ask the machines of the nodes that a request names, or else all, and merge their answers."""
+        """Send a request to the machines of the named nodes (by default, all nodes), and merge the answers."""
         if verb == "measure":
             await super()._ask(verb, **arguments)
         if "name" in arguments:

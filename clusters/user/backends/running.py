@@ -1,4 +1,4 @@
-"""A system that runs already: nothing is started or removed, and faults are commands that its class gives."""
+"""Tests a system that is already running, and starts or removes nothing. The system's class defines fault commands."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ Place = tuple[str, ...]
 class RunningCluster(Described):
     """The nodes of a system that is already running.
 
-    nemesis/nemesis.py defines the verbs and facts. But the only fact of a link is "proof", which says that the proof
-    command has confirmed the fault.
+    Its fault methods and their results are defined in nemesis/nemesis.py, with one difference: the result for a link
+    contains only "proof", which says that the user's proof command has confirmed the fault.
 
-    Every fault ends when it is healed, when the cluster is stopped, or with this process, even by kill -9.
+    A fault ends when it is healed, when the cluster is stopped, or when this process ends, even by kill -9.
     """
 
     name = "running"
@@ -141,7 +141,7 @@ class RunningCluster(Described):
         return {name: of | {"state": "running"} for name, of in facts.items()}
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
-        """Kill nodes by the user's command, and ignore `lose_unsynced`. The count of starts stands in for the pid."""
+        """Kill nodes with the user's command, ignoring `lose_unsynced`. Report a node's start count as its pid."""
         facts = await self._do("kill", [(name,) for name in nodes])
         return {name: of | {"pid": self.starts[name], "gone": True} for name, of in facts.items()}
 
@@ -282,7 +282,7 @@ class _OwnData:
 
 
 async def _all(tasks: Iterable[Awaitable[T]]) -> list[T]:
-    """Wait for all, even if one fails; then raise the first error."""
+    """Wait for all tasks, even if one fails. Then raise the first error, or return the results."""
     results = await asyncio.gather(*tasks, return_exceptions=True)
     for result in results:
         if isinstance(result, BaseException):
@@ -291,7 +291,10 @@ async def _all(tasks: Iterable[Awaitable[T]]) -> list[T]:
 
 
 def _node(system: Description, name: str, layout: Layout) -> Node:
-    """Return a node of `nodes`: {name: host}, with the numbers of `ports`, or {name: {port's name: "host:port"}}."""
+    """Build a Node from the entry `name` of the system's `nodes`.
+
+    The entry is either {port name: "host:port"}, or a host, which is combined with the port numbers in `ports`.
+    """
     at = system.nodes[name]
     if isinstance(at, str):
         at = {port: f"{at}:{number}" for port, number in layout.ports[name].items()}

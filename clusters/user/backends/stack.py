@@ -1,7 +1,7 @@
-"""An unchanged Compose file behind proxies, for scripted tests and explorations: each service is a role.
+"""Runs an unchanged Compose file behind proxies, for scripted tests and explorations. Each service is a role.
 
-The supervisor runs in the side container (side_supervisor.py). This side needs only the Docker engine: no route to a
-container and no sight of its processes, neither of which Docker Desktop gives.
+The supervisor runs in a sidecar container (side_supervisor.py). This module needs only the Docker engine. It needs no
+network route to the containers and no access to their processes, because Docker Desktop provides neither.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class StackCluster(SystemCluster):
         return {"login": login and (login.port, login.user, login.password), "shared": shared}
 
     async def _start_roles(self) -> None:
-        """Start each container as soon as those that it needs are ready, or have run to their end."""
+        """Start each container as soon as its dependencies are ready or have finished."""
 
         async def start(name: str) -> None:
             needs = readiness.needs(self.stack, self._services[name].name)
@@ -174,7 +174,7 @@ class StackCluster(SystemCluster):
         await self._until(has_succeeded, lambda: f"{name} has not run to its end{remedy}{self._log(name)}")
 
     async def stop(self) -> None:
-        """Remove the containers and volumes, and also the holders unless they are kept. Idempotent."""
+        """Remove the containers and volumes. Keep the holder containers only if they can be reused. Idempotent."""
         held, self._holders = self._holders, None
         is_sound = self._is_up and not self._failure.done()
         self._forwarding.close()
@@ -207,7 +207,7 @@ class StackCluster(SystemCluster):
                 await self._forwarding.publish(name, port, published)
 
     async def _open_ports(self, name: str) -> None:
-        """Give a node an address on this machine for each of its ports, with the most likely one first."""
+        """Create a local forwarding address for each open port of a node. Declared ports are listed first."""
         service, heard = self._services[name], (await self._ask("listening", name=name))["ports"]
         likely = [*(service.ports or ()), *service.published]
         ports = self._ports[name] = [it for it in dict.fromkeys([*likely, *heard]) if it in heard]
@@ -224,7 +224,7 @@ class StackCluster(SystemCluster):
         return self._forwarding.hand_over(published)
 
     def compose_variables(self) -> dict[str, str]:
-        """Return the variables that point `docker compose` at the copy."""
+        """Return the environment variables that make `docker compose` use Crosswind's copy of the services."""
         return {
             "COMPOSE_FILE": str(self._data_dir / "compose.json"),
             "COMPOSE_PROJECT_NAME": self._held.project,

@@ -66,11 +66,10 @@ def is_async(client: type[Any]) -> bool:
 
 
 class UserClient:
-    """One logical client: the methods of a system's Client, with a timeout, as coroutines.
+    """One logical client. It wraps the methods of a system's Client as coroutines with a timeout.
 
-    After each `Fail` it connects anew, so that clients find the leader of a system whose followers refuse
-    requests.
-    uncertain: exceptions after which nobody knows whether the operation happened
+    It reconnects after each `Fail`, so that it finds the leader in a system whose followers refuse requests.
+    uncertain: the exceptions that leave the outcome of an operation unknown
     """
 
     ask_twice = False
@@ -115,7 +114,7 @@ class UserClient:
 
     @property
     def node(self) -> str:
-        """The node that the client reports it talks to, or else the node that it was given."""
+        """The name of this client's node: the node that the user's client reports, or else the assigned node."""
         said = getattr(self._client, "node", None)
         return said.name if isinstance(said, Node) else self._asked
 

@@ -1,8 +1,8 @@
-"""Finds out whether a user's clients stay with the node that they were given.
+"""Detects whether each of a user's clients talks only to its assigned node.
 
-Only then does the history tell which node served an operation. Other clients follow redirects, or discover the
-cluster. Python reports each connection of its own sockets to an audit hook (PEP 578). A driver in C connects
-unseen; its client counts as staying unless it looks at the other nodes.
+Only then does the history show which node served an operation. Other clients follow redirects, or discover the
+cluster. Connections from Python sockets are detected with an audit hook (PEP 578). Connections from a C driver cannot
+be detected, so such a client is assumed to use only its assigned node, unless it reads the list of all nodes.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class ClientRoutes:
         return self._connected, self._strayed, self.looked
 
     def merge(self, seen: tuple[bool, bool, bool]) -> None:
-        """Add what another process has `seen`."""
+        """Merge in the observations of another process. `seen` is the value of that process's `seen` property."""
         for name, is_so in zip(("_connected", "_strayed", "looked"), seen, strict=True):
             if is_so:
                 setattr(self, name, True)
@@ -56,7 +56,7 @@ class ClientRoutes:
             _WATCHING.remove(self)
 
     def nodes(self) -> list[Node]:
-        """Return all nodes, as an argument for a client."""
+        """Return a list of all nodes to pass to a client. The list records whether the client reads it."""
         return _Nodes(self, list(self._nodes.values()))
 
     def note(self, host: str, port: int) -> None:

@@ -57,7 +57,7 @@ async def sleep(seconds: float) -> None:
 
 
 def sleep_until_done(future: asyncio.Future[Any]) -> Callable[[float], Blocking]:
-    """Return a sleep for coroutines in threads, which ends early once the future is done."""
+    """Return a sleep function for coroutines that run in threads. The sleep ends early when `future` is done."""
     done = threading.Event()
     future.add_done_callback(lambda _: done.set())
     return lambda seconds: Blocking(done.wait, (seconds,))
@@ -134,7 +134,7 @@ class _Threads:
         return True
 
     def _drive(self, work: Work, error: BaseException | None) -> None:
-        """Resume the coroutine and make its calls, until it ends or this thread is left behind."""
+        """Run a coroutine and its blocking calls, until it ends or a timeout causes this thread to be abandoned."""
         context, result = self._unfinished[work], None
         while call := self._resume(work, context, result, error):
             if self._errors:

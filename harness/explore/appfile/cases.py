@@ -1,4 +1,4 @@
-"""Chooses which recorded requests to explore, and lists the others in the account as left out."""
+"""Chooses which recorded requests to explore, and lists the other requests as skipped in the coverage account."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class _Example:
 
 
 class Chooser:
-    """Makes the cases of a recording. It replays requests, so it needs the cluster on which they were recorded."""
+    """Builds test cases from a recording. It replays requests, so it needs the cluster on which they were recorded."""
 
     def __init__(
         self, recording: Recording, app: App, stores: Stores, rules: Rules, quiet_s: float, account: Account
@@ -89,7 +89,7 @@ class Chooser:
             self._account.leave_out(BLIND_SPOTS, tables, reason)
 
     def _kinds(self) -> dict[str, list[_Example]]:
-        """Return {name: the requests of one route that made the same kinds of changes}."""
+        """Group the recorded requests by route and by the kind of changes they made. Return {group name: requests}."""
         names: dict[str, dict[object, str]] = defaultdict(dict)
         kinds: dict[str, list[_Example]] = defaultdict(list)
         skipped, ids = Counter[tuple[str, str]](), set[str]()
@@ -160,7 +160,7 @@ class Chooser:
         self._account.leave_out(PAIRS, name, "the recording has no state in which both work", Effect.NONE)
 
     def _problem(self, example: _Example, start: Snapshot) -> str:
-        """Replay a request from a state, and return how it differs from its recording, if it does."""
+        """Replay a request from the snapshot `start`. Return how the result differs from the recorded one, or ""."""
         self._stores.reset(start)
         for role in self._rules.restart:
             with self._app.killed(role):

@@ -52,9 +52,9 @@ def with_roles(file: AppFile) -> AppFile:
 
 
 def published(file: AppFile, app: App) -> dict[str, Address]:
-    """Return the address on localhost of each recorded role whose first port is published.
+    """Return {role: localhost address} for each recorded role whose first port is published.
 
-    Commands must use that one, since cookies and the application's list of trusted origins name the host.
+    Commands must use this address, since cookies and the application's trusted origins depend on the host name.
     """
     found = {}
     for role in file.entries if file.kept_ports else ():
@@ -88,6 +88,6 @@ def _role(service: Service) -> StoreRole | ServiceRole:
 
 
 def _rank(service: Service, stack: Stack) -> tuple[int, bool]:
-    """Return a key by which the service that users most likely call comes first."""
+    """Return a sort key that puts first the service that users are most likely to call."""
     place = _FRONTS.index(service.name) if service.name in _FRONTS else len(_FRONTS)
     return place, not {"build", "depends_on"} & stack.file["services"][service.name].keys()

@@ -28,7 +28,7 @@ _NAME = re.compile(r"[A-Za-z][\w-]{0,40}", re.ASCII)
 
 @dataclass(frozen=True, slots=True)
 class StoreRole:
-    """A store that Crosswind starts. dump: is loaded into `database` before the next role starts"""
+    """A data store that Crosswind starts. The file `dump` is loaded into `database` before the next role starts."""
 
     store: str
     dump: Path | None = None
@@ -63,9 +63,9 @@ class Composed:
 class AppFile:
     """The content of an app.toml.
 
-    entries: {a role whose requests are recorded: the recorder's port, or 0 for any}. $URL leads to the first
-    rules:   all but `prepare`, which needs the running system
-    compose: if it is set, `compose.with_roles` adds the roles, the entries, and their ports on localhost
+    entries: {role: recorder's port, or 0 for any port} for each recorded role. $URL points to the first of these roles
+    rules:   the rules for judging, except `prepare`, which needs the running system
+    compose: if this is set, `compose.with_roles` adds the roles, the entries, and their ports on localhost
     """
 
     path: Path
@@ -92,7 +92,7 @@ class AppFile:
         return {name: it for name, it in self.roles.items() if isinstance(it, StoreRole)}
 
     def scripts(self) -> dict[str, str]:
-        """Return {key: text} of the shell commands that run outside the roles."""
+        """Return {TOML key: script} for `prepare` and for each entry of `commands`."""
         return {"prepare": self.prepare} | {f"commands.{name}": it for name, it in self.commands.items()}
 
     def settings(self) -> Iterator[tuple[str, str]]:

@@ -26,7 +26,7 @@ _ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local"
 
 
 def check_texts(file: AppFile, more: Mapping[str, str]) -> None:
-    """Raise PlanError if the file spells out the address of a store or a service. more: further scripts"""
+    """Raise PlanError if the file hard-codes the address of a store or a service. more: other scripts to check"""
     scripts = file.scripts() | dict(more)
     for key, text in (*file.settings(), *scripts.items()):
         for url in _URL.finditer(text):
@@ -69,7 +69,7 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
 
 
 def store_url(file: AppFile, name: str, scheme: str = "") -> str:
-    """Return the URL of a role that is a store, with its address as a variable."""
+    """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port."""
     role, address = file.stores[name], f"${variable(name)}"
     usual, user, database = {
         "postgres": ("postgresql", "postgres", role.database or "postgres"),

@@ -1,6 +1,6 @@
-"""An HTTP server in front of the application. It keeps each request that writes, with the state before it.
+"""An HTTP proxy in front of the application. It records each writing request, and the stores' state before it.
 
-Requests pass one at a time, so that each change of the stores belongs to one of them.
+Requests are forwarded one at a time, so that each change in the stores can be attributed to one request.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ _NOT_SENT = (*_OF_ONE_HOP, "content-length", "expect", "accept-encoding")
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Write:
-    """A request that changed the stores. status: as `status_of` spells it"""
+    """A request that changed the stores. status: the response's status, as returned by `status_of`"""
 
     request: Request
     status: str
@@ -63,10 +63,10 @@ class Write:
 
 @dataclass(repr=False)
 class Recording:
-    """The record of the requests that have passed the recorder.
+    """The record of the requests that went through the recorder.
 
-    unchanged: the requests other than GET that changed nothing, by name and status
-    passed:    {the name of a request that could not be recorded: why not}
+    unchanged: counts of the non-GET requests that changed nothing, by name and status
+    passed:    {request name: reason} for the requests that could not be recorded
     unclaimed: the tables that changed while no request was in flight
     """
 
@@ -123,7 +123,7 @@ class Recorder:
 
     @contextlib.contextmanager
     def recording(self) -> Iterator[Recording]:
-        """Serve for the time of a block. The recording is whole after it."""
+        """Serve and record requests during a `with` block. The recording is complete only after the block ends."""
         loop = Loop(self._stop)
         try:
             loop.do(self._start())
@@ -290,7 +290,7 @@ async def _pump(source: _WebSocket, target: _WebSocket) -> None:
 
 
 def _in_thread(function: Callable[[], T]) -> asyncio.Future[T]:
-    """Run a function in a thread that, unlike those of asyncio, keeps no loop or process from ending."""
+    """Run a function in a daemon thread. Unlike asyncio's threads, it does not delay the exit of a loop or process."""
     future = Future[T]()
 
     def run() -> None:

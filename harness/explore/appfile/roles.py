@@ -120,7 +120,7 @@ class _Service(Program):
 
 
 def _expect_free(key: str, port: int) -> None:
-    """Raise PlanError if a program has the port on all addresses, as a development server often does."""
+    """Raise PlanError if another program listens on the port on all addresses, as development servers often do."""
     try:
         socket.create_server(("127.77.0.254", port)).close()
     except PermissionError:

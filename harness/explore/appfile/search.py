@@ -40,11 +40,12 @@ def explore_file(
     repeat: Callable[[Case], str],
     options: Mapping[str, Any],
 ) -> int:
-    """Explore a file, and return the exit code. Raises PlanError or ClusterError.
+    """Explore an app.toml, and return the exit code. Raises PlanError or ClusterError.
 
-    names:    of the cases to explore, such as "pay" or "pay+refund"; by default all
-    recorded: the command whose requests are explored; if it is empty, a person sends them. None: the file's commands
-    options:  those of `explore_cases`
+    names:    the names of the cases to explore, such as "pay" or "pay+refund"; by default all
+    recorded: the command whose requests are recorded and explored. If it is empty, the user sends requests by hand.
+              If it is None, the file's own commands are explored
+    options:  keyword arguments for `explore_cases`
     """
     learn_settings(file.scripts())
     with contextlib.ExitStack() as stack:
@@ -91,7 +92,7 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
-    """Yield the recorder's socket for each role. The roles get its address, so it listens before they start."""
+    """Yield (role, recorder's listening socket). The sockets are opened first, since the roles need their addresses."""
     if not file.entries:
         raise PlanError(
             f"{file.path}: roles: no service has a port, so there is nothing to record; add `port` to a service"
@@ -107,7 +108,7 @@ def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str
 
 
 class _Session:
-    """One recording, from the start of its command to its cases."""
+    """One recording session. It runs the user's command, and turns the recorded requests into cases."""
 
     def __init__(
         self,
@@ -178,7 +179,7 @@ class _Session:
         return [replace(it, is_named=bool(self._names)) for it in cases]
 
     def _listen(self, app: App) -> dict[str, list[socket.socket]]:
-        """Return the recorder's sockets. In a Compose file, it takes over the published ports."""
+        """Return the recorder's sockets by role. With a Compose file, the recorder also takes the published ports."""
         served = {role for name, role in app.roles.items() if app.node(name).address}
         listeners = {role: [it] for role, it in self._listeners.items() if role in served}
         if not listeners:

@@ -36,9 +36,9 @@ def run(
     timeout_s: float | None = None,
     output: tuple[IO[bytes], IO[bytes]] | None = None,
 ) -> int | None:
-    """Run a command, and end all that it has started. Return its exit code, or None if its time was up.
+    """Run a command, then kill all processes that it started. Return its exit code, or None after a timeout.
 
-    output: the files for stdout and stderr. Without them, it has our terminal
+    output: the files for stdout and stderr. By default, the command uses this process's terminal
     """
     theirs, ours = os.pipe()
     try:

@@ -1,4 +1,4 @@
-"""A program that runs and ends, as the subject of disk faults."""
+"""Runs a short-lived program as the target of disk faults."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def scratch_disk() -> Iterator[ScratchDisk]:
 
 @contextlib.contextmanager
 def command_on(disk: ScratchDisk, program: Program, timeout_s: float) -> Iterator[Command]:
-    """Empty the disk, and put the program's set-up on it. Raises PlanError."""
+    """Empty the disk, set up the program on it, and yield a `Command` for the program. Raises PlanError."""
     for path in list(disk.path.iterdir()):
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
     for name in os.listxattr(disk.path):
@@ -123,11 +123,11 @@ class Command:
         self._scenario_output = self._output
 
     def can_return(self) -> bool:
-        """Return whether the scenario that has just ended would have run the same way in every crash state."""
+        """Return whether `return_to` may be used: the last scenario would have run the same in every crash state."""
         return not self._ran_again and not control.ask(self._disk.path, "is_used")
 
     def return_to(self, crash: Crash) -> None:
-        """Go back to the end of the scenario, in another crash state."""
+        """Restore the program's output to the end of the scenario, and put the disk into the state `crash`."""
         self._output = self._scenario_output
         crash.enter(self._disk)
 

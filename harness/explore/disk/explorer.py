@@ -1,7 +1,7 @@
-"""Lists a scenario's disk calls, and tries each fault before each of them.
+"""Lists a scenario's disk calls, and tries each fault before each call.
 
-Every run has fresh disks: what a program writes depends on what it finds. A power failure can leave many states.
-Each gets a run of its own, unless the check alone can be repeated on it with the same result.
+Every run gets fresh disks, since existing files affect what a program writes. A power failure can leave the disk in
+many states. The scenario is rerun for each state, unless rerunning only the check would give the same result.
 """
 
 from __future__ import annotations
@@ -147,7 +147,7 @@ class DiskExplorer:
         return trial
 
     def _attempt(self, point: Point, crash: Crash, search: Search | None = None) -> tuple[Trial, Crash]:
-        """Run the scenario with a fault, twice if it hits nothing."""
+        """Run the scenario with a fault. If the fault was not triggered, try once more."""
         for _ in range(2):
             trial = self._run(point, crash := replace(crash, hit=False), search)
             if trial.outcome is not Outcome.NOT_HIT:
@@ -157,7 +157,8 @@ class DiskExplorer:
     def _confirmed(self, point: Point, crash: Crash, trial: Trial) -> Trial:
         """Repeat a failed trial to confirm it, and return the trial to report.
 
-        If later writes reached the disk before a lost write, bisect to find the first one that causes the failure.
+        The crash state may lack one write but contain later writes. In that case, bisect the later writes to find the
+        first one that causes the failure.
         """
         for _ in range(_CONFIRMATIONS):
             again, met = self._attempt(point, crash)

@@ -1,4 +1,4 @@
-"""Runs a program again and again below one parent, so that none of its processes outlives the test."""
+"""Runs a program repeatedly as the child of one parent process, so that none of its processes outlives the test."""
 
 from __future__ import annotations
 

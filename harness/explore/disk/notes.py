@@ -1,6 +1,6 @@
-"""Tells whether a check has changed what its scenario had noted, as `acknowledged.pop(key)` does.
+"""Detects whether a check modified data that the scenario had saved, for example with `acknowledged.pop(key)`.
 
-Such a check sees the truth only once, so the scenario must run anew for each crash state.
+Such a check sees the correct data only the first time, so the scenario must be rerun for each crash state.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ _TICK_S = 0.01
 
 
 def written_outside(disks: Collection[Disk], since_s: float) -> Iterator[Path]:
-    """Yield the files that have changed since this time of day, and are still there."""
+    """Yield the files written outside the disks since the Unix time `since_s`, if they still exist."""
     for disk in disks:
         log, ours = Path(syncs.log_of(str(disk.path))), {disk.path.parent / it for it in parent.STREAMS}
         for name in sorted({*log.read_bytes().split(b"\0")[:-1]}) if log.exists() else ():

@@ -1,4 +1,4 @@
-"""The crash states of one power failure: which are still to be tried, and their entries in the account."""
+"""Tracks which crash states of one power failure are still untried, and records them in the coverage account."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _VARIES = "the program's unsynced changes differ from run to run"
 class Search:
     """The search through the crash states of one power failure.
 
-    left: the states that are still to be tried. The first run that meets the fault lists them
+    left: the states that are still untried. They are listed during the first run in which the fault is triggered
     """
 
     def __init__(self, point: Point, most: int, seed: int) -> None:
@@ -39,7 +39,10 @@ class Search:
             self._unsynced, self._chosen = crash.unsynced, len(states)
 
     def fits(self, crash: Crash) -> bool:
-        """Return whether the fault hit with the same unsynced writes as in the run that listed the crash states."""
+        """Return whether the listed crash states apply to `crash`.
+
+        They apply if its fault was triggered, and its unsynced writes are the same as when the states were listed.
+        """
         return crash.hit and crash.unsynced == self._unsynced
 
     def advance(self, crash: Crash) -> None:
@@ -48,7 +51,7 @@ class Search:
         self._tried += self.fits(crash)
 
     def enter(self, account: Account, outcome: Outcome) -> None:
-        """Record every state in the account. After a failure, the other states cannot change the trial's outcome."""
+        """Record every state in the coverage account. If one state failed, untried states cannot change the outcome."""
         point, size = self._point, self._chosen + self._others
         if not size:
             return

@@ -1,4 +1,4 @@
-"""Servers as the subject of disk faults."""
+"""Runs servers as the target of disk faults."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _FOREVER_S = 1e6
 
 
 class Servers(App):
-    """A running system whose crashed node starts again at once, so a scenario that retries goes on."""
+    """A running system in which a crashed node is restarted at once, so that a scenario with retries can continue."""
 
     @property
     def disks(self) -> dict[str, Disk]:

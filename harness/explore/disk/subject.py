@@ -22,13 +22,16 @@ _REFUSAL = "operation not supported"
 
 @dataclass(slots=True)
 class Crash:
-    """A fault before the nth such call of a node, or at THE_END.
+    """A fault that is injected before the `nth` occurrence of disk call `call` on `node`, or at THE_END.
 
-    state: for a power failure, what had reached the disk without a sync
-    keeps_names, torn: in place of `state`, the journal alone, or a state that this seed draws
-    hit, lost:  afterwards, whether the fault happened, and whether anything was unsynced
-    lost_power: afterwards, whether the disk is in that state
-    words, overtakers, unsynced: afterwards, what the disk says of that state (Daemon.describe)
+    state:       for a power failure, the unsynced changes that reached the disk
+    keeps_names: use a state in which the journal reached the disk completely
+    torn:        a seed. If it is set, a state drawn with this seed replaces `state`
+
+    These fields are set after the run:
+    hit, lost:   whether the fault was triggered, and whether any change was unsynced
+    lost_power:  whether the disk was put into the crash state
+    words, overtakers, unsynced: the three results of Daemon.describe for the crash state
     """
 
     fault: str
@@ -93,7 +96,7 @@ class Subject(Protocol):
     def output(self, name: str) -> str: ...
 
     def calls(self, wait_s: float) -> dict[str, list[str]]:
-        """Return each node's disk calls in the scenario, up to the fault. wait_s: for calls that come late"""
+        """Return the disk calls that each node made before the fault. wait_s: how long to wait for late calls"""
 
     def crashing(self, crash: Crash | None, wait_s: float) -> AbstractContextManager[None]:
         """Return a context manager that injects the crash while the scenario runs inside it.

@@ -23,11 +23,11 @@ class Answer(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The end of an action.
+    """The result of an action.
 
-    status:   completes the sentence "pay answered …", such as "200" or "302 to /orders/*". It is compared exactly
-    text:     the body or the output. It is compared but for what varies, and JSON is opened
-    is_prose: whether the text is that of a page, which drifts. A difference in it is then only a note
+    status:   a text such as "200" or "302 to /orders/*" that completes "pay answered …". It is compared exactly
+    text:     the response body or the output. Comparisons parse JSON, and ignore values that vary between runs
+    is_prose: whether the text comes from a web page. Page text varies, so a difference in it is reported only as a note
     """
 
     answer: Answer
@@ -49,12 +49,12 @@ class Action:
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One action, which gets the faults; or two, which race.
+    """A test case: either one action to inject faults into, or two actions to race against each other.
 
     start:    the snapshot of the stores that each trial starts from. None: the state after `prepare`
-    sessions: the tables that are known to hold sessions, whatever their names
-    if_shared: whether the race is run only if earlier cases have shown that its actions change a common table
-    is_named: whether the user has chosen it from a recording
+    sessions: the tables that are known to hold sessions, regardless of their names
+    if_shared: run the race only if earlier cases have shown that both actions change the same table
+    is_named: whether the user selected this case from a recording
     """
 
     actions: tuple[Action, ...]

@@ -88,11 +88,11 @@ def explore_cases(
 ) -> Judgement:
     """Explore each case, print the summary, and return the result. Raises PlanError and ClusterError.
 
-    cases:   or a function that records them on the running cluster, and enters what it leaves out in the account
-    faults:  by default all, but for those that probably repeat others. With "race" alone, only races are explored
-    folder:  the user's own, in which the programs run
-    prints_summary: whether this is the command line, whose summary names flags in place of arguments
-    command: returns the shell line that explores one case again. The other arguments are those of `explore`
+    cases:   the cases, or a function that records them on the running cluster and adds skipped ones to the account
+    faults:  by default all faults, except probably redundant ones. With "race" alone, only races are explored
+    folder:  the user's folder, in which the programs run
+    prints_summary: true when called from the command line. The summary then names flags instead of arguments
+    command: returns the shell command that explores one case again. The other arguments are the same as for `explore`
     """
     trial, limits = os.environ.get(TRIAL_VARIABLE, ""), limits_of(fail_fast, time_limit_s)
     described, allowed_links, job_count = local_system(system), links_of(allow_gaps), count_jobs(jobs)
@@ -307,7 +307,7 @@ class _Search:
             progress.say(case_line(entry))
 
     def _merge(self, result: Exploration, entry: CaseResult) -> None:
-        """Enter the account and the verdict of a case in the whole result."""
+        """Add the coverage account and the verdict of one case to the overall result."""
         whole, account = self.result, result.account
         for gap in [*self.runner.bench.stores.gaps, *gaps_of(self.runner.bench.app)]:
             account.leave_out(BLIND_SPOTS, gap, gap, Effect.UNKNOWN)

@@ -30,7 +30,7 @@ _RESTLESS_S = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """Actions that ran one after another. calls: the labels of the first one's own exchanges"""
+    """The result of running actions in sequence. calls: the labels of the exchanges that the first action sent"""
 
     replies: tuple[Reply, ...]
     state: State
@@ -42,9 +42,9 @@ class Run:
 class Bench:
     """The stores and the programs of a cluster.
 
-    is_late: whether work goes on after replies. gap_s: the longest pause that was seen within such work
-    timers:  the keys that expire and change without any action, such as the locks of workers. No state has them
-    idle:    the messages that came without any action
+    is_late: whether the application keeps working after it replies. gap_s: the longest pause seen during that work
+    timers:  the expiring keys that change without any action, such as workers' locks. They are left out of all states
+    idle:    the messages that were seen while no action was running
     """
 
     def __init__(self, app: App, rules: Rules, traffic: Traffic, stack: ExitStack) -> None:
@@ -121,7 +121,7 @@ class Bench:
         return self.end(self.begin(action), since, wait_s)
 
     def calls(self, since: int = 0) -> list[str]:
-        """Return the latest label of each exchange that the actions sent themselves, from message `since` on."""
+        """Return the latest label of each exchange that the test's client began at message index `since` or later."""
         self.traffic.read()
         own = [it for it in self.traffic.messages[since:] if it.source == CLIENT]
         asked = {it.exchange for it in own if it.side == "request"}
@@ -151,7 +151,7 @@ class Bench:
                 changed_s = time.monotonic()
 
     def run(self, actions: Sequence[Action], start: Snapshot | None, is_end: Callable[[State], bool]) -> Run:
-        """Run actions one after another without a fault. is_end: tells a state that earlier runs have ended in"""
+        """Run actions in sequence without a fault. is_end: returns whether earlier runs ended in a given state"""
         self.reset(start)
         self.traffic.begin()
         replies, calls, took_s, state = [], list[str](), 0.0, State()
@@ -173,7 +173,7 @@ class Bench:
         return Run(tuple(replies), state, calls, [*self.traffic.messages], took_s)
 
     def late_work(self) -> list[Message]:
-        """Return the replies to the requests that programs have made after the action's reply, and that may write."""
+        """Return the replies to background requests that may write and that came after the action had its reply."""
         self.traffic.read()
         messages = self.traffic.messages
         last = max((at for at, it in enumerate(messages) if it.source == CLIENT), default=len(messages))

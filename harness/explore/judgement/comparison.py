@@ -44,9 +44,9 @@ _STUB = "stub"
 
 @dataclass(slots=True)
 class Match:
-    """How a state differs from an expected one.
+    """The differences between a state and the expected state.
 
-    excused: sentences on the differences that do not count. is_exact: whether the work has certainly ended
+    excused: a sentence for each difference that is ignored. is_exact: whether the application has certainly finished
     """
 
     differences: list[Difference] = field(default_factory=list)
@@ -55,9 +55,9 @@ class Match:
 
 
 class Comparison:
-    """What the runs of one case without faults have shown about its tables.
+    """Compares states for one case, using what the case's runs without faults have shown about its tables.
 
-    unjudged: sentences on what was left out of states. first_only: the tables that only a first run has written
+    unjudged: sentences that say what was left out of the states. first_only: the tables written only by a first run
     """
 
     def __init__(self, rules: Rules, sessions: Collection[str]) -> None:
@@ -70,7 +70,7 @@ class Comparison:
         self._has_other_work = False
 
     def learn(self, states: Sequence[State], *, only_reads: bool = False) -> None:
-        """Learn from the states of equal runs which values vary, and which tables and calls are usual."""
+        """Learn which values vary, and which tables and calls are normal, from the states of repeated runs."""
         self.masks.learn(states)
         facts = [it for state in states for it in self.masks.view(state)]
         self._usual |= {it.table for it in facts}
@@ -129,7 +129,7 @@ class Comparison:
         return True
 
     def match(self, state: State, wanted: State, *, in_race: bool = False) -> Match:
-        """Compare a state with one of a run without faults."""
+        """Compare `state` with `wanted`, the state after a run without faults."""
         found, match = differences(self.view(state), self.view(wanted)), Match()
         undoing = Counter[str]()
         for it in found:
@@ -148,9 +148,9 @@ class Comparison:
         return match
 
     def undone(self, state: State, wanted: State) -> list[Difference]:
-        """Return the compensating calls, such as refunds, that only faults cause.
+        """Return the compensating calls, such as refunds, that are in `state` but not in `wanted`.
 
-        Return none if the state has more ordinary calls than expected, since those may be what was undone.
+        Return [] if `state` also has extra ordinary calls, since the compensation may apply to those extra calls.
         """
         got, usual = (
             sum(
@@ -229,7 +229,7 @@ def is_used_token(facts: Iterable[Fact]) -> bool:
 
 
 def _without_repeated_calls(state: State) -> State:
-    """Return a state in which equal calls to a stub count once, if their method or a key makes them idempotent."""
+    """Return the state without duplicates of idempotent stub calls: PUT, DELETE, or calls with an idempotency key."""
     kept: dict[object, Change] = {}
     for at, it in enumerate(state):
         is_idempotent = it.store == _STUB and (
@@ -265,7 +265,7 @@ def _is_transition(fact: Fact) -> bool:
 
 
 def _tells_a_change_again(difference: Difference) -> bool:
-    """Tell whether a row differs from the expected row only by recording a new status where none was expected.
+    """Return whether a row's only difference is a value in a "new status" column that was expected to be empty.
 
     Differences in caption columns are ignored.
     """

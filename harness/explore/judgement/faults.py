@@ -1,4 +1,4 @@
-"""The rules for one action under a fault: acknowledged, refused, atomic and alive."""
+"""Judges one action under a fault by four rules, named "acknowledged", "refused", "atomic" and "alive"."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def rows_of(found: Sequence[Difference]) -> list[Row]:
 
 
 def clause(found: Sequence[Difference]) -> str:
-    """Return what differs in words, such as "`charges` has the row twice"."""
+    """Describe the differences in a short phrase, such as "`charges` has the row twice"."""
     said = [*{it.table: str(it) for it in reversed(found)}.values()][::-1]
     more = len(said) - 2
     return f"{said[0]}, {said[1]}, and {more} more differ" if more > 0 else " and ".join(said)
@@ -37,7 +37,7 @@ def tables_of(found: Sequence[Difference]) -> list[str]:
 
 
 class UnderFault:
-    """The judgement of one trial. excused: sentences on what was not counted"""
+    """Judges one trial with a fault. excused: a sentence for each difference that was ignored"""
 
     def __init__(self, bench: Bench, expected: Expected, point: Point) -> None:
         self._bench, self._expected, self._point = bench, expected, point
@@ -47,7 +47,7 @@ class UnderFault:
         self.excused: list[str] = []
 
     def judge(self, reply: Reply, *, may_repeat: bool) -> Finding | None:
-        """Judge the reply and the state. may_repeat: whether the fault hit a write that nothing waits for"""
+        """Judge the reply and the stores' state. may_repeat: whether the fault hit a background write"""
         if reply.answer is Answer.NONE:
             return self.not_alive("no-answer", f"{self._name} never answers {self._after}")
         is_success = not admits_failure(reply, self._once.replies[0]) and not self._is_second_reply(reply)
@@ -79,7 +79,10 @@ class UnderFault:
         return self._atomic(reply, state) if self._comparison.view(state) else None
 
     def _is_second_reply(self, reply: Reply) -> bool:
-        """Tell whether a reply is the one that rejects a repeated request in runs without faults, such as "taken"."""
+        """Return whether `reply` rejects a duplicate request, for example with "taken".
+
+        It is compared with the reply that the action got when it was run a second time without faults.
+        """
         first, second = self._twice.replies
         is_like = [not self._expected.reply_differences(self._name, reply, it) for it in (first, second)]
         return (

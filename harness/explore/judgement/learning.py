@@ -1,4 +1,4 @@
-"""Learns from runs without faults what a case does."""
+"""Learns the expected results of a case by running it without faults."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ class NotJudged(Exception):
 class Expected:
     """The expected results of a case, learned from runs without faults. Raises NotJudged.
 
-    alone:  the run of each action by itself
+    alone:  the result of running each action by itself
     serial: for one action, the result of running it twice; for a race, the result of each serial order
-    runs:   the runs made on this cluster, which cases share. broken: the tables of its confirmed findings
+    runs:   the runs made on this cluster, shared by all cases. broken: the tables in this case's confirmed findings
     """
 
     def __init__(self, bench: Bench, case: Case, runs: Runs) -> None:
@@ -97,7 +97,7 @@ class Expected:
             has_written |= not only_reads([it.label])
 
     def learn_again(self) -> bool:
-        """Run the case once more without faults. Tell whether a value has varied that had seemed constant."""
+        """Run the case once more without faults. Return whether a value changed that had been constant until now."""
         before = self.comparison.masks.extent()
         is_race = len(self.case.actions) > 1
         sequences = {_names(it): it for it in (self._sequences if is_race else [[*self.case.actions]])}

@@ -12,7 +12,7 @@ _NO_WORK = re.compile(r"\..*|__pycache__|node_modules|venv|reports|logs?|tmp|cac
 
 
 def written_since(folder: Path, since_s: float) -> tuple[list[str], bool]:
-    """Return the files that have changed since a time of the wall clock, and whether the search saw all folders."""
+    """Return the files in `folder` changed since the Unix time `since_s`, and whether all subfolders were searched."""
     queue, found, is_whole = [folder], [], True
     for path in queue:
         with contextlib.suppress(OSError):

@@ -21,7 +21,7 @@ _EMPTY_MEMBER = re.compile(r'"\w+"\s*:\s*(null|\[\]|\{\}|"")')
 
 
 def http_calls(labels: Sequence[str]) -> list[tuple[str, str]]:
-    """Return the method and the status of those exchanges that are HTTP. The status of an unanswered one is ""."""
+    """Return (method, status) for each HTTP exchange in `labels`. The status is "" if there was no response."""
     return [(found[1], found[2] or "") for it in labels if (found := _HTTP.fullmatch(it))]
 
 
@@ -31,7 +31,7 @@ def only_reads(labels: Sequence[str]) -> bool:
 
 
 def with_status(reply: Reply, labels: Sequence[str]) -> Reply:
-    """Return a reply with the status of the action's exchanges, since `curl` exits with 0 after any status."""
+    """Return `reply` with the HTTP status from the action's exchanges. `curl` exits with 0 even after an HTTP error."""
     statuses = [status for _, status in http_calls(labels)]
     if not statuses or reply.answer is Answer.NONE or reply.status[:1].isdigit():
         return reply

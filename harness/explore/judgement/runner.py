@@ -36,11 +36,11 @@ _REPEATING_S = 20.0
 
 
 class CaseRunner(Runner):
-    """A runner whose scenario is one of several cases, and whose checks are the rules.
+    """A runner that runs one of several cases as its scenario, and checks the result with the rules.
 
-    cases: all of them, so that a job knows each by its place. confirmed: the names of the findings so far
+    cases: all cases, so that a worker can find each by its index. confirmed: the names of the findings so far
     is_repeating: whether a trial repeats its fault until the application breaks
-    keeps_cluster: whether the cases hold ids and snapshots of this cluster, so that no other can run them
+    keeps_cluster: whether the cases contain ids and snapshots from this cluster, so that no other cluster can run them
     """
 
     def __init__(self, new_app: Callable[[], App], rules: Rules, trial: str) -> None:
@@ -237,7 +237,7 @@ class CaseRunner(Runner):
 
     @property
     def _soon_s(self) -> float:
-        """Return the time within which an action that meets no fault answers, also on a busy machine."""
+        """Return a timeout that is long enough for an action without faults, even on a busy machine."""
         return max(1.0, 8 * self.expected.alone[0].seconds)
 
     def _keeps_waiting(self, future: Future[Reply], fault: Block, link: str) -> bool:
@@ -257,7 +257,7 @@ class CaseRunner(Runner):
         return False
 
     def _while_silent(self, point: Point, judge: UnderFault, first: Future[Reply]) -> Finding | None:
-        """Send another request while one waits on a silent connection."""
+        """Run the action again while its first request waits on a silent connection. Return a finding or None."""
         action, link = self.expected.case.actions[0], point.faults[-1].link
         judge.excused.append(
             f"{link}: a request waits on a silent connection for over {self._late_s:g} s; it needs a timeout"

@@ -1,4 +1,4 @@
-"""Makes cases of Python scenarios."""
+"""Converts Python scenario functions into cases."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Function = Callable[..., object]
 
 
 def cases_of(scenario: Function | Sequence[Function], faults: str | Sequence[str] | None) -> list[Case]:
-    """Return the cases of one scenario, or the race of two. Raises PlanError."""
+    """Return the cases for one scenario, or a single race case for a pair of scenarios. Raises PlanError."""
     if isinstance(scenario, Sequence):
         if len(scenario) != 2 or faults not in (None, RACE):
             raise PlanError(

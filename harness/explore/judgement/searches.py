@@ -1,4 +1,4 @@
-"""The searches for faults and for races, as they run for one case among many."""
+"""Adapts the fault search and the race search to run for one of several cases."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _PATIENT = "the caller was seen to keep waiting on this link, while other reques
 
 
 class CaseProgress(Progress):
-    """Enters the trials of a case in the whole result, and prints each finding at once."""
+    """Adds the trials of one case to the overall result, and prints each finding immediately."""
 
     def __init__(self, case: Exploration, whole: Judgement, limits: Limits, runner: CaseRunner) -> None:
         super().__init__(case, limits)
@@ -73,7 +73,7 @@ class CaseProgress(Progress):
 
 
 class FaultSearch(Explorer):
-    """Tries the faults of one action. is_thinned: whether faults that probably repeat others are left out"""
+    """Tries the faults for one action. is_thinned: whether to skip faults that are probably redundant"""
 
     def __init__(
         self,
@@ -165,7 +165,7 @@ def _thinning(
     *,
     is_thinned: bool,
 ) -> Callable[[Point], str]:
-    """Return a function that tells why a point needs no trial, if it does not."""
+    """Return a function that gives the reason for skipping a fault point, or "" if the point must be tried."""
     replies = [it for it in seen if it.side == "reply" or it.one_way]
     writes = {
         (it.source, it.target, it.label.partition(" -> ")[0])

@@ -1,4 +1,4 @@
-"""The rule for a race: its state and its replies are those of a serial order."""
+"""Checks that the final state and the replies of a race match those of running the actions one after another."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _DURATION = re.compile(r"(took|elapsed|duration|latency|_ms)$", re.IGNORECASE)
 
 @dataclass(frozen=True, slots=True)
 class _End:
-    """A way in which a race may end. A reply of None stands for an action that has failed and left nothing."""
+    """One allowed outcome of a race. A reply of None means that the action failed and changed nothing."""
 
     replies: tuple[Reply | None, Reply | None]
     state: State
 
 
 class Race:
-    """The judgement of one order. excused: sentences on what was not counted"""
+    """Judges one order of a race. excused: a sentence for each difference that was ignored"""
 
     def __init__(self, bench: Bench, expected: Expected, replies: Sequence[Reply]) -> None:
         self._bench, self._expected, self._replies = bench, expected, replies
