@@ -43,7 +43,7 @@ _SORT_S = 10.0
 
 
 def linearizability(history: History) -> Verdict:
-    """Judge the registers and the append-only lists of a run, whose values are [key, …]."""
+    """Check that a run's registers and append-only lists are linearizable. Each operation's value is [key, …]."""
     calls = [call for call in history.calls() if call.invoke.f in FUNCTIONS]
     listed = {call.invoke.value[0] for call in calls if call.invoke.f == "append" or _is_list_read(call)}
     lists = [call for call in calls if call.invoke.value[0] in listed]
@@ -128,11 +128,13 @@ def linearizable(
 
 @dataclass(slots=True)
 class _Judged:
-    """The result for one object. Its operations are kept only if they contradict each other.
+    """The result for one object. The object's operations are kept only if they are not linearizable.
 
     refusal:   the reason why the decision cannot be trusted, if there is one
-    answered:  the number of operations that returned; functions: their names
-    echoes:    the number of writes whose answer has the type of their value; altered: those where the two differ
+    answered:  the number of operations that returned
+    functions: the names of the operations that returned
+    echoes:    the number of writes whose result has the same type as the written value
+    altered:   the writes among `echoes` whose result differs from the written value
     """
 
     key: Hashable
@@ -151,7 +153,7 @@ class _Judged:
 def _judge_object(
     model: Model, split: Objects, key: Hashable, initial: Any, limits: Limits
 ) -> _Judged | None:
-    """Judge one object. Return None if nothing happened to it."""
+    """Check whether the object `key` is linearizable. Return None if the object has no operations."""
     operations = split.operations(key)
     if not operations:
         return None
@@ -251,7 +253,7 @@ def _core(
 def _earliest_first(wrong: Sequence[_Judged], each_s: float) -> list[_Judged]:
     """Sort the invalid objects by the time at which they became invalid.
 
-    Only as many objects as a verdict can report are sorted exactly. The others follow at the end.
+    A verdict reports only the first few objects, so only those are sorted exactly. The others follow at the end.
     """
     named = ANOMALIES_NAMED + _CORES  # a second judge may refute the cores
     timed: list[tuple[float, int]] = []
@@ -277,10 +279,10 @@ def _showed_at(one: _Judged, limits: Limits) -> float:
 def _anomaly(
     message: str, kind: str, core: Sequence[Operation], refused: Call | None, calls: Calls
 ) -> Anomaly:
-    """Return an anomaly whose time is the last invocation among the operations that its message names.
+    """Build an Anomaly for the counterexample `core`.
 
-    The counterexample's other operations are ignored for the time, because they may be there only to show that nothing
-    later explains the violation.
+    The anomaly's time is the latest invocation of the operations that `message` names. The other operations in `core`
+    do not affect the time, because they may be included only to show that nothing later explains the violation.
     """
     indices = [operation.index for operation in core]
     named = {*map(int, re.findall(r"#(\d{1,15})\b", message))}.intersection(indices)
@@ -291,7 +293,7 @@ def _anomaly(
 
 
 def _vacuous(model: Model, answered: set[str]) -> list[str]:
-    """Return why the history cannot show a violation, if it cannot."""
+    """Return the reasons why the history could not reveal a violation, or an empty list if it could."""
     if not answered:
         return ["no operation was acknowledged"]
     if answered <= model.blind:
@@ -303,7 +305,7 @@ def _vacuous(model: Model, answered: set[str]) -> list[str]:
 def _refused(
     key: Hashable, core: Iterable[Operation], failed: Mapping[tuple[Hashable, Hashable], Call]
 ) -> Call | None:
-    """Return a write that is recorded as failed, and whose value one of the operations saw."""
+    """Return a write that is recorded as failed although an operation in `core` saw its value, or None."""
     for operation in core:
         seen = operation.argument[:1] if operation.f == "cas" else (operation.result,)
         for value in seen:
@@ -328,10 +330,10 @@ def _is_list_read(call: Call) -> bool:
 
 
 def _altered_writes(judged: Sequence[_Judged]) -> list[Anomaly]:
-    """Return an anomaly for each write that was acknowledged with a different value than it was asked to write.
+    """Return an anomaly for each write whose response contains a different value than its request.
 
-    A result of another type, or "OK", is only an acknowledgement, and is not compared. If more than one result differs,
-    and they are the majority, the results are taken to be revision numbers and nothing is reported.
+    A response of another type, or "OK", is only an acknowledgement, and is not compared. If at least two responses
+    differ and they are the majority, the responses are assumed to be revision numbers, and nothing is reported.
     """
     if 1 < sum(len(one.altered) for one in judged) > sum(one.echoes for one in judged) / 2:
         return []

@@ -41,7 +41,8 @@ class _Guard:
     def limited(self, limit_bytes: int, *, resume: bool = False) -> Iterator[None]:
         """Raise MemoryLimit in the block when the process reaches the limit. Only the main thread can be limited.
 
-        resume: the memory that the previous block took counts too"""
+        resume: whether the memory allocated in the previous `limited` block also counts toward the limit
+        """
         if threading.current_thread() is not threading.main_thread():
             yield
             return

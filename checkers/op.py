@@ -1,6 +1,6 @@
-"""Operations and calls, which histories consist of.
+"""The operations and calls that make up a history.
 
-Treat both as immutable. They are not frozen only because a frozen dataclass takes four times as long to make.
+Treat both classes as immutable. They would be frozen dataclasses, but those take four times as long to create.
 """
 
 from __future__ import annotations
@@ -45,16 +45,16 @@ class NamedProcess(int):
 
 @dataclass(slots=True, unsafe_hash=True)
 class Op:
-    """An operation's invocation or its completion, after Jepsen's op maps.
+    """The invocation or the completion of an operation, modelled on Jepsen's op maps.
 
-    index:   position in the history, from 0
-    time_ns: the run's clock (CLOCK_MONOTONIC of the one host that recorded the history)
-    process: a logical client, single-threaded; retired after an `info`. Or "nemesis"
+    index:   the position in the history, from 0
+    time_ns: the time on the run's clock (CLOCK_MONOTONIC of the one host that recorded the history)
+    process: a single-threaded logical client, or "nemesis". A client's number is not used again after an `info`
     type:    invoke; then ok (happened), fail (did not happen) or info (may or may not have happened)
     f:       the operation's name, such as "append"; for the nemesis, the nemesis' name
-    value:   the operation's arguments, and in an ok its result too
-    node:    the node that answered, or was asked, where known
-    witness: the log index the operation took (a command's entry, a read's applied index)
+    value:   the operation's arguments. In an `ok` completion, it also has the result
+    node:    the node that answered or received the request, if known
+    witness: the operation's log index: the index of a command's entry, or the applied index that a read saw
     """
 
     index: int
@@ -70,8 +70,11 @@ class Op:
 
 @dataclass(slots=True, unsafe_hash=True)
 class Call:
-    """An invocation with its completion. An operation without a completion, or with an info, may have
-    happened at any time after its invocation, or never."""
+    """An invocation together with its completion.
+
+    If the completion is missing or has the type `info`, the operation may have taken effect at any time after its
+    invocation, or never.
+    """
 
     invoke: Op
     completion: Op | None

@@ -1,4 +1,7 @@
-"""Declarations for the faults of releases up to 0.4.0, whose runs stored only the names. Do not add new faults."""
+"""The properties of the faults in releases up to 0.4.0. Runs of those releases stored only the faults' names.
+
+Do not add new faults here.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ _HARMING = {
 
 
 def released(name: str) -> dict[str, Any]:
-    """Return the declaration of a fault from an earlier release, in the form in which current runs store it."""
+    """Return the properties of the fault `name` from an earlier release, in the format that current runs store."""
     harms = [harm for harm, names in _HARMING.items() if name in names]
     return {
         "harms": harms if harms or name == "maintenance" else ["unknown"],

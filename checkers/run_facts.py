@@ -1,4 +1,4 @@
-"""The facts of a run: what checkers and reports know beside its operations. run.json stores them."""
+"""Types for the metadata of a run ("facts"), which is stored in run.json and used by checkers and reports."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _Json = dict[str, Any]
 
 
 class Deletes(TypedDict):
-    """A record of whether a workload used the client's delete method. It did, unless `why_not` gives a reason."""
+    """Records whether a workload used the client's delete method. `why_not` is present only if it was not used."""
 
     method: str  # of the client
     why_not: NotRequired[str]

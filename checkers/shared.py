@@ -1,4 +1,4 @@
-"""The history of a run that several workloads share. An operation's f begins with its workload, as in "set/add"."""
+"""Splits the history of a run with several workloads. Operation names start with the workload, as in "set/add"."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def prefix_of(workload: str) -> str:
 
 
 def workloads_of(history: History) -> list[str]:
-    """Return the workloads that share a history; none if it has a single one."""
+    """Return the names of the workloads that share the history, or an empty list if it has only one workload."""
     return [*map(str, history.facts.get("workloads") or ())]
 
 

@@ -1,4 +1,4 @@
-"""Operations and calls as columns. They take a third of the memory of objects, and are faster to go through."""
+"""Column-based storage for operations and calls. It needs a third of the memory of objects, and iterates faster."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Table(Sequence[Op]):
 
     Each access creates a new Op. Operations with equal values may share one value object.
 
-    ends: for each row of an invocation, the row of its completion; None if the reader has not paired them
+    ends: maps the row of each invocation to the row of its completion; None if the file reader did not pair them
     """
 
     def __init__(self, columns: Iterable[Sequence[Any]], ends: Sequence[int] | None = None) -> None:
@@ -63,11 +63,11 @@ class Table(Sequence[Op]):
 
 @dataclass(frozen=True, eq=False)
 class Calls(Sequence[Call]):
-    """Calls whose operations are rows of a table.
+    """A sequence of calls whose invocations and completions are stored as rows of a Table.
 
-    rows:      of the invocations, ascending
-    ends:      the row of the completion, or OPEN, for each row of an invocation
-    is_sorted: whether the table is in a history's order
+    rows:      the row numbers of the invocations, in ascending order
+    ends:      maps the row of each invocation to the row of its completion, or to OPEN if it has none
+    is_sorted: whether the rows are in the same order as the operations of a history
     """
 
     table: Table
@@ -89,7 +89,7 @@ class Calls(Sequence[Call]):
 
     @classmethod
     def paired(cls, table: Table) -> Calls | None:
-        """Pair the clients' operations of a sorted table. Return None if they contradict each other."""
+        """Pair the client invocations and completions in a sorted table. Return None if they cannot be paired."""
         ends = _ends(table) if table.ends is None else table.ends
         # No completion is in row 0, so 0 marks the rows that are no invocations.
         return None if ends is None else cls(table, array("I", compress(range(len(table)), ends)), ends)
@@ -100,7 +100,7 @@ class Calls(Sequence[Call]):
         return Call(self.table[row], None if end == OPEN else self.table[end])
 
     def invoked(self, name: str) -> Iterator[Any]:
-        """Yield one field of every invocation."""
+        """Yield the value of the field `name` for each invocation."""
         column = self.table.column(name)
         return (column[row] for row in self.rows)
 
@@ -109,7 +109,7 @@ class Calls(Sequence[Call]):
         return Calls(self.table, rows, self.ends, self.is_sorted)
 
     def named(self, indices: Collection[int]) -> dict[int, Call]:
-        """Return the calls whose invocations have these indices, by index."""
+        """Return {invocation index: call} for the calls whose invocation index is in `indices`."""
         index = self.table.column("index")
         return {index[row]: self.at(row) for row in self.rows if index[row] in indices} if indices else {}
 
@@ -130,7 +130,7 @@ class Calls(Sequence[Call]):
 def _ends(table: Table) -> Sequence[int] | None:
     """Compute Table.ends by pairing invocations with completions.
 
-    Return None unless each process alternates between the two, both in order of rows and in order of indices.
+    Return None unless each process alternates between invocations and completions, with increasing indices.
     """
     ends = array("i", [0]) * len(table)
     indices, processes, types, fs = table.columns("index", "process", "type", "f")

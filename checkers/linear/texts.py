@@ -23,7 +23,7 @@ ALGORITHM = "texts"
 class _Group:
     """Operations that take effect consecutively: a put, or the initial text, with the appends and reads that follow.
 
-    A write that no read saw is a group by itself.
+    A write whose text no read returned forms a separate group.
 
     longest: the longest text that one of the group's reads returned
     reads:   the positions of the reads, those with the longest text first
@@ -76,7 +76,7 @@ def _is_text(operation: Operation) -> bool:
 def _groups(
     operations: Sequence[Operation], writes: dict[str, int], lengths: Sequence[int], gets: Iterable[int]
 ) -> list[_Group] | Decision:
-    """Return a group for the initial text, and one for each put that was seen."""
+    """Return one group for the initial text, and one group for each put whose text a read returned."""
     by_put: dict[int, _Group] = {-1: _Group()}
     for at in gets:
         text = operations[at].result or ""

@@ -30,7 +30,7 @@ _MOST_TURNS = 16
 
 
 class Search(ABC):
-    """A search that remembers the configurations it entered."""
+    """A resumable search for a linearization. It remembers the configurations that it has visited."""
 
     algorithm: str
 
@@ -41,11 +41,11 @@ class Search(ABC):
 
     @abstractmethod
     def run(self, limits: Limits, max_configurations: int) -> Decision:
-        """Search until a limit is reached. Another call continues."""
+        """Search until there is a decision or a limit is reached. The next call resumes the search."""
 
     @abstractmethod
     def progress(self) -> str:
-        """Describe how many operations the search has linearized at best, such as "7 of 9 operations"."""
+        """Describe the largest number of operations that the search has linearized, such as "7 of 9 operations"."""
 
     def close(self) -> None:
         """Free the search's memory now.
@@ -55,7 +55,10 @@ class Search(ABC):
         vars(self).clear()
 
     def exhausted(self, limits: Limits, max_configurations: int, others: int = 0) -> str:
-        """Return which limit was reached, or nothing. `others`: the configurations of other searches."""
+        """Return a message that names the limit that was reached, or "" if none was reached.
+
+        others: the number of configurations that other searches visited. They count toward `max_configurations`
+        """
         if limits.left_s() <= _CLEARING * (time.process_time() - self._began_s):
             return "ran out of time"
         if self.bytes > min(limits.memory_bytes, self._room_bytes):
@@ -77,9 +80,9 @@ def take_turns(
     limits: Limits,
     max_configurations: int = MOST_CONFIGURATIONS,
 ) -> Decision:
-    """Alternate between `search` and randomized searches of `short` configurations each, and return the decision.
+    """Alternate between the main `search` and short randomized searches, and return the decision.
 
-    `search` is closed at the end.
+    Each randomized search is limited to `short` configurations. `search` is closed at the end.
     """
     rng = random.Random(0)
     turn, others = short, 0

@@ -1,4 +1,4 @@
-"""Values as the judges compare them: hashable, and 1, 1.0 and true are three values."""
+"""Converts values to a hashable form for the checkers. In this form, 1, 1.0 and true are three different values."""
 
 from __future__ import annotations
 

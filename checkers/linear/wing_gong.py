@@ -44,8 +44,8 @@ def wing_gong(
 ) -> Decision:
     """Decide whether the operations are linearizable. Return UNKNOWN with the reason if a limit is reached.
 
-    For a NO, the culprits are the operations invoked before the furthest return that the search reached.
-    They contradict each other even without the rest of the history.
+    A NO comes with a counterexample: the operations invoked before the latest return event that the search reached.
+    These operations contradict each other even without the rest of the history.
     """
     search = partial(WingGong, model, operations)
     return take_turns(search(), search, max(_SHORT, 4 * len(operations)), limits, max_configurations)
@@ -147,7 +147,7 @@ class WingGong(Search):
         return Decision(Validity.NO, self.algorithm, culprits=culprits, configurations=self.configurations)
 
     def _choices(self) -> Iterator[tuple[int, Any]]:
-        """Yield the operations that may take effect next, each with the state that it leaves."""
+        """Yield (position, resulting state) for each operation that may take effect next."""
         operations, state = self._operations, self._state
         open_now, rank = self._open()
         if self._varied is not None:
@@ -168,9 +168,9 @@ class WingGong(Search):
         yield from self._crashed_choices(rank, calls)
 
     def _crashed_choices(self, rank: int, calls: Collection[int]) -> Iterator[tuple[int, Any]]:
-        """Yield each crashed operation that may take effect before `rank`, with the state after it.
+        """Yield (position, resulting state) for each crashed operation that may take effect before the time `rank`.
 
-        Skip those whose function and argument are in `calls`, since an equal completed operation is tried instead.
+        Skip an operation if its function and argument are in `calls`: an equal completed operation is tried instead.
         """
         operations, state = self._operations, self._state
         for group in self._crashed:
@@ -233,12 +233,15 @@ class WingGong(Search):
         self._effects -= 1
 
     def _first(self) -> int:
-        """Return the number of the first operation, in order of invocation, that has had no effect yet."""
+        """Return the number of the earliest invoked operation that is not linearized yet."""
         at = self._entries[self._next[_HEAD]][1]
         return self._number[at] if at >= 0 else self._wanted
 
     def _is_new(self) -> bool:
-        """Record the current configuration. Return False if an earlier one allows all the same continuations."""
+        """Record the current configuration, and return whether it is new.
+
+        It is not new if an earlier configuration allowed every next step that the current one allows.
+        """
         configuration = self._first(), self._mask, self._state
         entered = self._seen.setdefault(configuration, [])
         if any(used & ~self._used == 0 for used in entered):
@@ -252,9 +255,10 @@ class WingGong(Search):
         return f"{self._most_effects:,} of {self._wanted:,} operations that returned"
 
     def _in_other_order(self, rng: random.Random) -> list[tuple[bool, float]]:
-        """Return randomized priorities, as if each operation had returned somewhat later.
+        """Return a random priority for each operation, as if the operation had returned somewhat later.
 
-        Operations that return nothing about the state are delayed most. Some crashed ones come early instead of last.
+        Operations whose result reveals nothing about the state are delayed most. Crashed operations normally come
+        last, but some of them get an early priority.
         """
         returned = [op for op in self._operations if not op.crashed]
         usual = sum(op.returned - op.invoked for op in returned) / len(returned)

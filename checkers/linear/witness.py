@@ -96,7 +96,10 @@ def explained_by_log(parts: Callable[[], Iterable[Any]], keys: int, elements: in
 def _explain(
     parts: Callable[[], Iterable[Any]], given: Iterable[Any], keys: int, elements: int, found: Any
 ) -> int:
-    """Run the steps of kernels.explain part by part. `given` has all parts, for the first pass."""
+    """Run all passes of the check, like kernels.explain but one batch at a time, and return a status.
+
+    The first pass reads the batches from `given`. Each later pass calls `parts` to get them again.
+    """
     from crosswind.checkers.linear import witness_kernels as kernels
 
     appends = kernels.no_appends(keys, elements)
@@ -113,7 +116,7 @@ def _explain(
 
 
 def _positions(parts: Iterable[Any], returned: int, invoked: int) -> list[int]:
-    """Return the positions of the operation that returned at rank `returned` and the one invoked at rank `invoked`."""
+    """Return the positions of two operations, given the return rank of one and the invocation rank of the other."""
     found = [-1, -1]
     for calls in parts:
         for which, ranks, rank in ((0, calls.returned, returned), (1, calls.invoked, invoked)):

@@ -36,9 +36,9 @@ class Calls(NamedTuple):
     """A batch of operations as arrays, in order of invocation. The first operation has the position `begin`.
 
     append:  whether the operation is an append; otherwise it is a read
-    element: for an append, the number of its element. Equal elements in two lists have different numbers
+    element: for an append, the ID of the appended element. Equal elements in two lists have different IDs
     witness: the reported log index, or -1 if it is unknown
-    invoked, returned: ranks, as in zones_kernels.Calls
+    invoked, returned: ranks, which are positions in the order of all invocations and returns
 
     Read i returned contents[first[i] - first[0] : first[i + 1] - first[0]].
     """
@@ -55,10 +55,10 @@ class Calls(NamedTuple):
 
 
 class Appends(NamedTuple):
-    """The append operation of each element.
+    """Arrays that describe the append operation of each list element.
 
-    at:      for each element, the position of its append, or NONE if it was never appended
-    rows:    for each appended element, its list, its log index, and the ranks of its return and invocation
+    at:      for each element, the position of its append, or NONE if the element was never appended
+    rows:    for each appended element, its list, its log index, and the ranks of the append's return and invocation
     of_list: for each list, the number of appends
     """
 
@@ -74,11 +74,11 @@ class Lists(NamedTuple):
 
     seen:    for each element, whether any read returned it
     base:    for each list, the index of its first slot
-    known, longest: for each list, the length and the position of its longest read
+    known, longest: for each list, the length of its longest read, and the position of that read
     shown:   for each slot, its element, or NONE after the list's last element
-    slots:   a row for each slot up to the end of the longest read. It has the highest log index before the slot, and
-             the lowest log index from the slot on. It also has the first return and the last invocation among the
-             reads that returned exactly the elements before the slot
+    slots:   one row for each slot up to the end of the longest read. A row has four values. Two are log indices: the
+             highest before the slot, and the lowest at or after the slot. The other two are the earliest return and the
+             latest invocation of the reads that returned exactly the elements before the slot
     """
 
     seen: Any
@@ -121,7 +121,7 @@ def empty_lists(appends: Appends) -> Lists:
 
 @njit(cache=True)
 def _apart(calls: Calls) -> Any:
-    """Return the positions of the appends, and those of the reads that returned."""
+    """Return two arrays: the positions of all appends, and the positions of the completed reads."""
     append, returned = calls.append, calls.returned
     appends, reads = np.empty(append.size, np.uint32), np.empty(append.size, np.uint32)
     appended = read = 0
@@ -134,7 +134,7 @@ def _apart(calls: Calls) -> Any:
 
 @njit(cache=True)
 def enter(calls: Calls, appends: Appends, found: Any) -> int:
-    """Record the appends of one part in `appends`, and return a status."""
+    """Record the append operations of the batch `calls` in `appends`, and return a status code."""
     return int(_enter(calls, _apart(calls)[0], appends, found))
 
 
@@ -303,7 +303,7 @@ def _compare(calls: Calls, reads: Any, appends: Appends, lists: Lists, found: An
 
 @njit(cache=True)
 def _appended_at(appends: Appends, key: Any, index: int) -> int:
-    """Return the append to this list at this log index."""
+    """Return the position of the operation that appended to the list `key` at the log index `index`."""
     at, rows = appends.at, appends.rows
     there = (at != NONE) & (rows[:, _LIST] == key) & (rows[:, _INDEX] == index)
     return int(at[np.nonzero(there)[0][0]])
@@ -350,7 +350,7 @@ def explain(calls: Calls, keys: int, elements: int, found: Any) -> int:
 
 @leaf
 def same(one: Any, begin: int, other: Any, start: int, count: int) -> bool:
-    """Return whether `count` numbers from `begin` of one array equal those from `start` of the other."""
+    """Return whether one[begin : begin + count] equals other[start : start + count]."""
     differ = False
     for i in range(count):
         differ |= one[begin + i] != other[start + i]

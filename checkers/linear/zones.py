@@ -48,7 +48,7 @@ def zones(operations: Sequence[Operation], initial: Hashable = None) -> Decision
 
 
 class Reason(IntEnum):
-    """The reasons for finding no order. All but the first prove that there is none."""
+    """The reasons why no linearization was found. Every reason except REPEATED proves that none exists."""
 
     REPEATED = 1
     NEVER_WRITTEN = 2
@@ -60,7 +60,7 @@ class Reason(IntEnum):
 
 
 class NoOrder(Exception):
-    """Raised if no linearization was found. `values` identifies the chains (see Register) that conflict."""
+    """Raised if no linearization was found. `values` has one value from each conflicting chain (see Register)."""
 
     def __init__(self, reason: Reason, *values: Hashable) -> None:
         self.reason, self.values = reason, values
@@ -221,7 +221,10 @@ def _subject(operation: Operation) -> Any:
 
 
 def in_chains(operations: Sequence[Operation], values: Collection[Hashable]) -> tuple[int, ...]:
-    """Return the positions of the operations on these values, and on all values linked to them by compare-and-sets."""
+    """Return the positions of the operations that read, wrote or expected one of `values` or a linked value.
+
+    A compare-and-set links its expected value and its new value. Links are followed transitively.
+    """
     joined: defaultdict[Hashable, list[Hashable]] = defaultdict(list)
     for expected, new in (operation.argument for operation in operations if operation.f == "cas"):
         joined[expected].append(new)
@@ -238,8 +241,9 @@ def _with_misses(
 ) -> list[int] | None:
     """Insert the failed compare-and-sets into the linearization `order`, and return the result.
 
-    Each goes to the first point that real time allows at which the register did not hold its expected value.
-    Return None if there is no such point. That is no proof of a violation, since another order may have one.
+    Each failed cas is inserted at the earliest point that meets two conditions: the point respects real-time order,
+    and the register does not hold the expected value there.
+    Return None if there is no such point. That does not prove a violation, since another order may work.
     """
     latest, states = [-1], [initial]  # before each place: the last invocation, and what the register holds
     for at in order:

@@ -1,4 +1,4 @@
-"""The interface of earlier releases to zones.py, for registers as arrays. Crosswind itself does not use it."""
+"""An array-based interface to zones.py, kept for compatibility with earlier releases. Crosswind does not use it."""
 
 from __future__ import annotations
 
@@ -16,9 +16,14 @@ YES, REPEATED, NEVER_WRITTEN, TWO_CAS, CAS_CYCLE, IN_CHAIN, TWO_SPANS, INSIDE_A_
 
 
 class Calls(NamedTuple):
-    """Operations in order of invocation. Values are numbers from 0; the first `keys` of them are the keys' initial
-    values, and key_of gives each value's key. a: what was read, written or expected; b: what a compare-and-set writes.
-    Ranks of invocations and returns are unique and below `ranks`; NEVER: crashed."""
+    """Register operations as arrays, in order of invocation. Values are numbered from 0.
+
+    a:      the value that was read, written or expected
+    b:      the value that a compare-and-set writes
+    key_of: the key of each value
+    keys:   the number of keys. The first `keys` values are the initial values of the keys
+    invoked, returned: unique ranks in time, all below `ranks`. For a crashed operation, `returned` is NEVER
+    """
 
     kind: Any
     a: Any

@@ -1,4 +1,4 @@
-"""Counters. An addition returns nothing (counter), or the previous value (fetch-add)."""
+"""Models of counters. In `counter`, an addition returns nothing. In `fetch-add`, it returns the previous value."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def _observes(operation: Operation) -> tuple[()] | None:
-    """Return None for an operation that saw the number, since it may depend on any add; otherwise no values."""
+    """Return () if the operation did not read the counter. Otherwise return None: it may depend on any addition."""
     return () if operation.f == "add" or operation.crashed else None
 
 

@@ -37,15 +37,15 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def there(value: Any) -> Any:
-    """Return a key's value, with an empty text as nil, since both mean that the key holds nothing."""
+    """Return None if `value` is the empty string, and otherwise `value`. Both "" and nil mean that a key is empty."""
     return None if value == "" else value
 
 
 def _effects(operations: Sequence[Operation]) -> list[Effect]:
     """Return the dependencies that say which operations must be removed together when a history is shrunk.
 
-    Without appends, they are those of a register. With appends, a string that was read consists of a first string and
-    the appended ones. The read then depends on every operation that wrote or appended one of its substrings, including
+    Without appends, the rules for a register apply. With appends, the result of a read is an initial string followed by
+    appended strings. The read then depends on every operation that wrote or appended a substring of it, including
     the empty string and nil. All other writes must have been overwritten before the read.
     """
     if not any(op.f == "append" for op in operations):

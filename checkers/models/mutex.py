@@ -1,5 +1,6 @@
-"""Locks: a plain one, as Knossos has it; one that its holder may take again; one that hands out growing
-fencing tokens; and a semaphore."""
+"""Models of locks: a plain lock as in Knossos, a reentrant lock, a lock with increasing fencing tokens,
+and a semaphore.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +23,9 @@ def step(state: Any, operation: Operation) -> Any:
 
 
 def fenced_step(state: Any, operation: Operation) -> Any:
-    """Apply an operation: `acquire` returns a token above all earlier ones, and only the holder may `release`.
+    """Apply an operation: `acquire` must return a higher token than all earlier ones, and only the holder may release.
 
-    The state is (the holder or None, the greatest token handed out).
+    The state is (the holder or None, the highest token issued).
     """
     holder, token = state
     if operation.f == "release":

@@ -37,7 +37,10 @@ def step(state: Any, operation: Operation) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Unwritten:
-    """The state before the first write if the initial value is unknown: any value but the excluded ones."""
+    """The state of a register before the first write, if its initial value is unknown.
+
+    excluded: the values that the register is known not to hold
+    """
 
     excluded: frozenset[Hashable] = frozenset()
 

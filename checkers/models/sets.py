@@ -1,4 +1,4 @@
-"""A set: add, remove, contains, and a read of all of it."""
+"""A model of a set, with the operations add, remove, contains, and a read of the whole set."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ from crosswind.checkers.prepare.returns import argument_and_answer, query
 
 
 def step(state: Any, operation: Operation) -> Any:
-    """Apply an `add`, a `remove`, a `contains`, which returns [element, bool], or a `read` of all as a frozenset."""
+    """Apply an `add`, `remove`, `contains` or `read` to the set.
+
+    The result of `contains` is [element, bool]. The result of `read` is the whole set, as a frozenset.
+    """
     f = operation.f
     if f == "add":
         return state | {operation.argument}

@@ -45,8 +45,8 @@ class _Proof(NamedTuple):
     """A summary of a key's verified linearization, which is kept when the key's calls are dropped from memory.
 
     pairs:   the indices of each call's invocation and completion
-    last_ns: when the last of the calls was invoked
-    shape:   whether the key is a list, whether any operation completed, and whether any could have shown a violation
+    last_ns: the invocation time of the last call
+    shape:   three flags: the key holds a list; some operation completed; some operation could have shown a violation
     """
 
     pairs: list[tuple[int, int]]
@@ -128,9 +128,9 @@ class Keys:
         return False
 
     def conclude(self) -> tuple[Verdict | None, list[int]]:
-        """Return the verdict, and the invocations on keys that are not linearizable.
+        """Return the verdict, and the indices of the invocations on keys that are not linearizable.
 
-        The verdict is None if the whole history must be loaded and judged after all.
+        The verdict is None if incremental checking could not decide. The whole history must then be loaded and checked.
         """
         for name in [name for name in self._live if name not in self._kept]:
             self._retire(name)
@@ -151,7 +151,7 @@ class Keys:
         return self._with_retired(verdict), suspects
 
     def _with_retired(self, verdict: Verdict) -> Verdict:
-        """Return the verdict with its statistics extended by the keys that were checked earlier and moved to disk."""
+        """Add the statistics of the keys that were already checked and moved to disk, and return the new verdict."""
         evidence = verdict.evidence
         parts = [evidence["lists"], evidence["registers"]] if "lists" in evidence else [evidence]
         algorithms = sum((Counter(part.get("algorithms")) for part in parts), self._algorithms)
@@ -212,7 +212,10 @@ class Keys:
         return calls if before is None else self._read(before.pairs) + calls
 
     def _judge(self, before: _Proof | None, calls: list[Call]) -> _Proof | Validity:
-        """Check a key, given the summary `before` of its earlier linearization (or None) and its calls since then."""
+        """Check one key, and return a new _Proof, or NO or UNKNOWN.
+
+        `before` is the proof for the key's earlier calls, or None. `calls` are the calls added since that proof.
+        """
         try:
             return (before and _extended(before, calls)) or _proven(self._all(before, calls))
         except (

@@ -29,7 +29,8 @@ class IrregularError(HistoryError):
 class Scan:
     """Reads a history file incrementally, and writes its summary (a Digest) and index files into a folder.
 
-    keyed:   whether values are [key, …] of registers and lists. If so, linearizability is checked during the scan
+    keyed:   whether the operations are on registers and lists, with values [key, …]. If so, the scan also checks
+             linearizability
     columns: an optional writer that also receives every operation
     """
 
@@ -72,7 +73,7 @@ class Scan:
         return True
 
     def is_violated(self) -> bool:
-        """Return whether the lines so far are not linearizable, however the open operations end."""
+        """Return whether the history read so far violates linearizability, for any outcome of the pending calls."""
         return self._keys is not None and self._keys.is_violated(self._open.values())
 
     def finish(self) -> Digest:
@@ -91,7 +92,7 @@ class Scan:
         return digest
 
     def _paired(self, ops: Sequence[Op]) -> list[Call]:
-        """Return the calls that these operations complete."""
+        """Pair each completion in `ops` with its invocation, and return the resulting calls."""
         calls, open_, retired = [], self._open, self._retired
         for op in ops:
             process = op.process

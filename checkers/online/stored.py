@@ -28,14 +28,14 @@ _LOADED_AT_ONCE = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Digest:
-    """The result of one pass over a history's file.
+    """A summary of a history file, computed in one pass.
 
-    stamp:    the file's size and time of modification
-    lines, calls: how many there are
-    span_ns:  the earliest and the latest time
-    nemesis:  indices of the nemesis' operations
-    suspects: indices of the invocations on keys that are not linearizable
-    verdict:  on linearizability; None if the values are not [key, …]
+    stamp:    the file's size and modification time
+    lines, calls: the number of lines and the number of calls
+    span_ns:  the earliest and the latest timestamp
+    nemesis:  the indices of the nemesis operations
+    suspects: the indices of the invocations on keys that are not linearizable
+    verdict:  the linearizability verdict; None if the values do not have the form [key, …]
     """
 
     stamp: tuple[int, int]
@@ -65,7 +65,7 @@ def read_digest(file: Path, folder: Path) -> Digest | None:
 
 
 def ops_at(file: Path, folder: Path, indices: Iterable[int]) -> list[Op]:
-    """Read single operations from a history's file, by the offsets in a digest's folder."""
+    """Read the operations with the given indices from a history file, using the line offsets stored in `folder`."""
     with file.open("rb", buffering=0) as history, (folder / LINES).open("rb", buffering=0) as lines:
         spans = [_LINE.unpack(os.pread(lines.fileno(), _LINE.size, 8 * index)) for index in indices]
         return parse_ops(
@@ -74,7 +74,10 @@ def ops_at(file: Path, folder: Path, indices: Iterable[int]) -> list[Op]:
 
 
 def calls_at(file: Path, folder: Path, pairs: Sequence[Sequence[int]]) -> list[Call]:
-    """Read single calls, each given by the indices of its invocation and its completion, which may be OPEN."""
+    """Read calls from a history file. `pairs` has (invocation index, completion index) for each call.
+
+    The completion index is OPEN for a call that did not complete.
+    """
     ops = iter(ops_at(file, folder, (index for pair in pairs for index in pair if index != OPEN)))
     return [Call(next(ops), None if completion == OPEN else next(ops)) for _, completion in pairs]
 
@@ -101,7 +104,7 @@ class StoredOps(Sequence[Op]):
         return sorted_ops([*self.in_file()])
 
     def in_file(self) -> Iterator[Op]:
-        """Yield the operations in the order of their lines, and keep none."""
+        """Yield the operations in file order, without keeping them in memory."""
         with self.file.open("rb") as file:
             lines = islice(file, len(self))
             while block := b"".join(islice(lines, _LOADED_AT_ONCE)):
@@ -117,7 +120,7 @@ def streamed(history: History) -> Iterator[Op]:
 
 
 def table_of(history: History) -> CallTable:
-    """Return the table of a history's calls. Raises HistoryError as History.calls does."""
+    """Return the history's calls as a CallTable. Raises HistoryError in the same cases as History.calls."""
     if isinstance(history.ops, StoredOps):
         return history.ops.table
     kept: dict[str, CallTable] = vars(history)

@@ -71,7 +71,7 @@ class CallTable:
         return self._rows[first : first + most]
 
     def chunks(self) -> Iterator[Rows]:
-        """Yield all rows."""
+        """Yield all rows, in arrays of at most CHUNK_ROWS rows."""
         for first in range(0, len(self), CHUNK_ROWS):
             yield self.part(first, CHUNK_ROWS)
 
@@ -85,7 +85,7 @@ class CallTable:
         return np.asarray(self._outcomes[rows["kind"]])
 
     def functions(self, outcome: str | None = None) -> Counter[str]:
-        """Count the calls by function: all, or those with this outcome."""
+        """Return the number of calls of each function. If `outcome` is given, count only calls with that outcome."""
         found: Counter[str] = Counter()
         for (f, ended, _), number in zip(self.kinds, self._counts, strict=True):
             if outcome in (None, ended):
@@ -93,7 +93,7 @@ class CallTable:
         return found
 
     def in_flight(self, since_ns: int, until_ns: float) -> bool:
-        """Return whether any call was in flight between the two times. A call that ends with an info ends there."""
+        """Return whether any call was in flight between the two times. An `info` completion also ends a call."""
         return any(
             np.any((rows["start_ns"] <= until_ns) & (rows["end_ns"] >= since_ns))
             for rows in self._near(since_ns, until_ns)
@@ -109,7 +109,7 @@ class CallTable:
     def kinds_within(self, spans: Iterable[tuple[int, int]], skip: float = 0.0) -> Counter[Kind]:
         """Count the calls that began and ended within one of the time spans, by function, outcome and node.
 
-        skip: the fraction at the start of each span to ignore. Calls that ended in that part are not counted
+        skip: a fraction from 0 to 1. Calls that ended within this initial fraction of a span are not counted
         """
         counts = np.zeros(len(self.kinds), np.int64)
         for since_ns, until_ns in spans:
@@ -120,7 +120,7 @@ class CallTable:
         return Counter(dict(zip(self.kinds, map(int, counts), strict=True)))
 
     def served(self, since_ns: int, until_ns: float, without: Collection[str] = ()) -> bool:
-        """Return whether a call succeeded in a span. without: functions to leave out"""
+        """Return whether any call succeeded between the two times. Ignore calls of the functions in `without`."""
         fits = np.array([ended == "ok" and f not in without for f, ended, _ in self.kinds], bool)
         return any(
             np.any(fits[rows["kind"]] & (rows["end_ns"] >= since_ns) & (rows["end_ns"] <= until_ns))

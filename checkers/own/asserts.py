@@ -107,7 +107,7 @@ def _anomaly(error: BaseException, operations: Operations, history: History) -> 
 
 
 def _failed_statement(error: BaseException) -> tuple[str, dict[str, Any]]:
-    """Return the statement that raised, and the local variables that it names."""
+    """Return the source code of the statement that raised `error`, and the local variables used in that statement."""
     frames = [
         at for at in traceback.walk_tb(error.__traceback__) if "__tracebackhide__" not in at[0].f_locals
     ]

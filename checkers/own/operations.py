@@ -29,10 +29,12 @@ def result_of(value: Value, completion: Value) -> Value:
 class Operation:
     """One call of a client's method.
 
-    index:  its number in the report
-    f:      the method's name; value: its argument, or a list of them; result: what it returned
-    type:   "ok" (it happened), "fail" (it did not) or "info" (it may have)
-    start_s, end_s: seconds since the first operation; an "info" never ends
+    index:  the operation's number in the report
+    f:      the method's name
+    value:  the method's argument, or a list if there are several
+    result: the method's return value
+    type:   "ok" (it happened), "fail" (it did not happen) or "info" (it may have happened)
+    start_s, end_s: seconds since the first operation. An "info" operation never ends
     """
 
     index: int
@@ -54,9 +56,9 @@ class Operation:
 class Operations:
     """The operations of a run, in the order in which they began.
 
-    seen:     whether the check has been given any operation
-    missing:  why the check could not see what it asked for
-    verdicts: those of the models that the check has applied
+    seen:     whether the user's check has received at least one operation
+    missing:  messages about operations that the check requested but the run does not have
+    verdicts: the verdicts of the models that the check has applied
     """
 
     def __init__(self, history: History) -> None:
@@ -76,7 +78,7 @@ class Operations:
         return self.all()[at]
 
     def all(self, *names: str) -> list[Operation]:
-        """Return the operations with these names, or all, whatever their outcome."""
+        """Return the operations with the given names, regardless of outcome. Without names, return all operations."""
         found = [op for op in self.every if not names or op.f in names]
         for name in sorted(set(names) - {op.f for op in found}):
             known = ", ".join(sorted({op.f for op in self.every})) or "none"
@@ -131,7 +133,7 @@ class Operations:
         self.verdicts.append(judge(replace(self._history, ops=ops), model, **options))
 
     def _for_model(self, judged: Judge, f: str, call: Call, op: Operation) -> list[Op]:
-        """Return a call's invocation and completion as the model's operation `f`."""
+        """Convert a call's invocation and completion to the format of the model's operation `f`, and return them."""
         is_own = self._history.facts.get("own_workload")
         recorded = (judged.returns(f) if is_own else Recorded)(op.value, op.result)
         invoke, done = replace(call.invoke, f=f, value=recorded.invoked), call.completion

@@ -1,4 +1,7 @@
-"""Custom initial states: adds one to a history as its first operations, or guesses one from the history's results."""
+"""Support for custom initial states.
+
+An initial state can be added to a history as its first operations, or guessed from the results in the history.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,7 @@ def expect_keys(initial: Any, keys: Iterable[Any]) -> None:
 
 
 def keys_of(history: History) -> list[Any]:
-    """Return the key of each object, where values are [key, …]."""
+    """Return the distinct keys in a history whose values have the form [key, …]."""
     invoked = [op.value for op in history.ops if op.type == "invoke" and op.process != NEMESIS]
     pairs = [value for value in invoked if isinstance(value, list) and value]
     return list({identity(value[0]): value[0] for value in pairs}.values())
@@ -105,7 +108,7 @@ def may_suggest(model: str, history: History, wrong: Sequence[int]) -> bool:
 
 
 def suggested(model: str, history: History, *, keyed: bool) -> Any:
-    """Return the initial state that the first answers suggest; None if they suggest none."""
+    """Guess the initial state from the results of the first operations. Return None if there is no guess."""
     _, kind, _ = BEGINNINGS.get(model, ("", int if model == "fetch-add" else object, ""))
     if keyed and (kind is not object or model in _REGISTERS):
         found = {str(key): suggested(model, one, keyed=False) for key, one in by_key(history).values()}
@@ -141,7 +144,7 @@ def _first_read(history: History) -> Any:
 
 
 def _first_seen(calls: Sequence[Call]) -> Any:
-    """Return the first value that was seen, or None if an update had completed before.
+    """Return the value seen by the first read or fetch-add, or None if an update completed before that call began.
 
     After an update, an unexpected value may mean that the update was lost or applied twice.
     """
@@ -154,7 +157,7 @@ def _first_seen(calls: Sequence[Call]) -> Any:
 
 
 def _may_explain(write: Call, looked: Call, seen: Any) -> bool:
-    """Return whether a write or cas may have written the value `seen` that the read `looked` returned."""
+    """Return whether `write` (a write or a cas) may have written the value `seen`, which the call `looked` read."""
     value = write.invoke.value
     new = value[-1] if write.invoke.f == "cas" and isinstance(value, list) else value
     assert looked.completion is not None  # it saw something
@@ -162,7 +165,7 @@ def _may_explain(write: Call, looked: Call, seen: Any) -> bool:
 
 
 def _elements(calls: Sequence[Call]) -> Iterator[Any]:
-    """Yield the elements that dequeues, pops and drains returned, up to and including those of the first read."""
+    """Yield the elements returned by dequeues, pops, drains and reads. Stop after the first read."""
     for call, seen in _answers(calls, "read", "dequeue", "pop", "drain"):
         yield from seen if isinstance(seen, list) else [seen]
         if call.invoke.f == "read":

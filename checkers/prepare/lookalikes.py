@@ -66,7 +66,7 @@ def _scalars(value: Any) -> Iterator[tuple[type, Any]]:
 
 
 def _looks(value: Any) -> str:
-    """Return the same text for 7, 7.0, "7", "b'7'", and "7" with spaces or quotes around it."""
+    """Return the value as normalized text. For example, 7, 7.0, "7", " 7 ", "'7'" and "b'7'" all become "7"."""
     text = value if isinstance(value, str) else json.dumps(value)
     return text.strip().removeprefix("b'").strip("'\"").removesuffix(".0")
 

@@ -30,7 +30,7 @@ _ABSENT = re.compile(
 
 
 def with_nil_recorded(history: History) -> History:
-    """Return the history, changed to treat nil as a real result of reads if any operation deletes a key."""
+    """Mark reads of nil as real results if any operation deletes a key, and return the history."""
     if (
         history.facts.get("nil_reads") != "unrecorded"
         or DELETE not in history.distinct("f")
@@ -69,9 +69,9 @@ def with_absences_read(history: History, *, keyed: bool) -> History | None:
 
 
 def is_recorded(history: History, read: Any) -> bool:
-    """Return whether a read's value is a real result.
+    """Return whether the value `read` is the real result of a read, rather than a placeholder.
 
-    It is not if it is nil or [key, nil], and the history's format may use nil for a value that was not recorded.
+    In some history formats, nil and [key, nil] may be placeholders for a value that was not recorded.
     """
     return history.facts.get("nil_reads") != "unrecorded" or not is_nil(read)
 
@@ -105,7 +105,7 @@ def after_writes(history: History) -> list[str]:
 
 
 def _first_writes(calls: Calls, keyed: bool) -> dict[Hashable, Op | None]:
-    """Return a dict from each key to the completion of its first write, or to None if data may have been removed."""
+    """Return {key: completion of the key's first write}. A key maps to None if its data may have been removed."""
     first: dict[Hashable, Op | None] = {}
     times, fs, values = calls.table.columns("time_ns", "f", "value")
     for row in calls.rows:

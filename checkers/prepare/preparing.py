@@ -29,7 +29,7 @@ def expect_known(history: History, known: Collection[str], model: str) -> None:
 
 
 def with_arguments(history: History, commands: Collection[str]) -> tuple[History, list[Call]]:
-    """Fill in the arguments that only completions have, as Knossos allows: "invoke add nil", then "ok add 5".
+    """Copy missing arguments from completions to invocations. Knossos allows "invoke add nil", then "ok add 5".
 
     commands: the operations that have an argument
 
@@ -37,8 +37,8 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
     are removed from the history. If the history is valid without crashed calls, it is valid with them, since they may
     never have happened. But a history that is invalid without them may be valid with them.
 
-    The exception is an operation for which an acknowledged call has nil, and no completion supplies another argument.
-    For that operation, nil is taken to be the real argument.
+    There is one exception. If a successful call of a function has the argument nil, and no completion of that function
+    supplies another argument, then nil is treated as the real argument.
     """
     nils = (history.ops[row] for row in nil_rows(history, "invoke", commands))
     if all(op.process == NEMESIS for op in nils):
@@ -61,7 +61,10 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
 
 
 def nil_rows(history: History, wanted: str, functions: Collection[str]) -> list[int]:
-    """Return the positions of the operations of type `wanted` in `functions` whose value is nil or [key, nil]."""
+    """Return the positions of the operations whose value is nil or [key, nil].
+
+    Only operations with the type `wanted` and with a name in `functions` are considered.
+    """
     rows = zip(count(), *map(history.column, ("type", "f", "value")))
     return [
         row
@@ -86,7 +89,7 @@ def _tells(call: Call) -> bool:
 
 
 def _argument(call: Call) -> Any:
-    """Return the argument from a call's completion, which for some operations holds the answer too."""
+    """Extract a call's argument from its completion. For some functions, the completion also contains the result."""
     assert call.completion is not None  # it tells the argument
     value = call.completion.value
     return value[0] if call.invoke.f in _WITH_ANSWER and isinstance(value, list) else value
@@ -155,7 +158,7 @@ def _last(value: Any) -> Any:
 
 
 def is_pair(value: Any) -> bool:
-    """Return whether a value is a list of two."""
+    """Return whether a value is a list with exactly two items."""
     return isinstance(value, list) and len(value) == 2 and type(value) is not Unordered
 
 
@@ -172,7 +175,7 @@ def looks_keyed(history: History) -> bool:
 def by_key(history: History) -> dict[Hashable, tuple[Any, History]]:
     """Split a history with values [key, value] into one history per key, with the key removed from the values.
 
-    Return {the key's identity: (key, history)}. Raises HistoryError for a value that is not a pair.
+    Return {hashable form of the key: (key, history)}. Raises HistoryError for a value that is not a pair.
     """
     objects: dict[Hashable, tuple[Any, list[Op]]] = {}
     for call in history.calls():

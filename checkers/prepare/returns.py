@@ -12,7 +12,7 @@ from crosswind.checkers.op import OpType, Value, is_list
 
 
 class Recorded(NamedTuple):
-    """The values of an invocation and its completion, and how the operation ended if the method returned."""
+    """The data to record for a client method that returned: the invocation's value, and the completion's fields."""
 
     invoked: Value
     completed: Value
@@ -56,14 +56,14 @@ def argument_and_answer(argument: Value, result: Value) -> Recorded:
 
 
 def swapped(argument: Value, result: Value) -> Recorded:
-    """Record a compare-and-set. A result of False is recorded as a failure because the register held another value."""
+    """Record a compare-and-set. A result of False means that the register held another value, so it is a failure."""
     if is_list(argument) and len(argument) == 3:
         argument = [argument[0], argument[1:]]
     return Recorded(argument, argument, "fail", "mismatch") if result is False else nothing(argument, result)
 
 
 def unless_false(returns: Returns) -> Returns:
-    """Wrap `returns`, so that a result of False records the operation as failed."""
+    """Wrap the conversion function `returns`, so that an operation whose result is False is recorded as failed."""
 
     def record(argument: Value, result: Value) -> Recorded:
         recorded = returns(argument, result)

@@ -26,12 +26,12 @@ SESSION_TICKS = 24 * 60
 
 @dataclass
 class AgreedLog:
-    """The entries that nodes applied.
+    """The log entries that nodes applied.
 
-    entries: index -> the event that applied it last
-    disagreements: pairs of events that applied different entries at one index
-    outcomes: index -> outcome -> the first event with it
-    end: everything from index 1 to here is known
+    entries: {index: the latest event that applied the entry at this index}
+    disagreements: pairs of events that applied different entries at the same index
+    outcomes: {index: {outcome: the first event that reported this outcome}}
+    end: the highest index such that all entries from 1 to that index are known
     """
 
     entries: dict[int, Event] = field(default_factory=dict)
@@ -40,7 +40,10 @@ class AgreedLog:
     end: int = 0
 
     def unknown_start(self) -> list[str]:
-        """Return why the log cannot be replayed, if every node's event logs begin at a snapshot."""
+        """Return a list with one message if the log cannot be replayed because its first entry is unknown; else [].
+
+        This happens if the event logs of all nodes begin at a snapshot.
+        """
         if not self.entries or 1 in self.entries:
             return []
         return [f"the event logs begin at a snapshot, so nothing is known before index {min(self.entries)}"]
@@ -98,7 +101,8 @@ class Replay:
     """The result of applying the whole log, from index 1, to an empty state machine.
 
     commands: index -> Command, for every entry that is a command on a list or a register
-    effects:  (op, key, value) -> the indices at which it took effect; several only if a session failed to deduplicate
+    effects:  (op, key, value) -> the indices at which this command took effect. There are several only if a session
+              failed to detect a duplicate
     copies:   (client, seq) -> the indices of all copies of that command in the log
     """
 
@@ -179,7 +183,7 @@ def _clients(text: str) -> Iterator[str]:
 
 
 def _parse(text: str) -> tuple[str, int, Want, str | None] | None:
-    """Parse a command; None for another kind of command or for other text."""
+    """Parse an append, put or cas command from JSON text. Return None for any other command or for invalid text."""
     try:
         command = json.loads(text)
         op, key, value = command["op"], command["key"], command["value"]

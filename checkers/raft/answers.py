@@ -22,12 +22,12 @@ _WORKERS: dict[str, type] = {"time_ns": int, "node": str, "workers": dict}
 
 
 def answers(history: History) -> Sequence[Answer]:
-    """Return the history's observations. Raises HistoryError for one that lacks a field."""
+    """Return the Status responses that were recorded during the run. Raises HistoryError if one lacks a field."""
     return _checked("observations.jsonl", history.observations, _STATUS)
 
 
 def worker_states(history: History) -> Sequence[Answer]:
-    """Return the history's worker_states. Raises HistoryError for one that lacks a field."""
+    """Return the leader's recorded reports about its workers. Raises HistoryError if one lacks a field."""
     return _checked("worker_states.jsonl", history.worker_states, _WORKERS)
 
 

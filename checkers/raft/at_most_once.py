@@ -39,7 +39,7 @@ def at_most_once(history: History) -> Verdict:
 
 
 def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
-    """Find commands that a node handled differently from what their session requires."""
+    """Return an anomaly for each command whose outcome at a node differs from its outcome in a replay of the log."""
     anomalies = []
     for index, command in replay.commands.items():
         for outcome, event in log.outcomes[index].items():
@@ -67,7 +67,10 @@ def _wrong_outcomes(log: AgreedLog, replay: Replay) -> list[Anomaly]:
 
 
 def _wrong_answers(history: History, replay: Replay) -> list[Anomaly]:
-    """Find retries that were not answered with the first copy's index, and operations with two effects."""
+    """Return anomalies for operations that took effect twice, and for retries that got the wrong log index.
+
+    The response to a retry must have the log index of the command's first copy.
+    """
     anomalies = []
     for call in history.calls():
         wanted = want(call)

@@ -83,7 +83,7 @@ class _Outages:
             yield start_ns, end_ns
 
     def _judge(self, fault: FaultWindow, silenced: Sequence[str], start_ns: int, end_ns: int) -> None:
-        """Judge each gap between acknowledgements, and the gap from the last one to the end."""
+        """Check the length of each gap between acknowledged commands, including the last gap before `end_ns`."""
         answers = map(_acknowledged, self._asked(start_ns, end_ns))
         acknowledged = sorted(at_ns for at_ns in answers if at_ns is not None and at_ns < end_ns)
         leader = self._leader_at(fault.inject_ns)
@@ -112,7 +112,7 @@ class _Outages:
     ) -> int:
         """Check one gap between acknowledged commands against `bound_ns`, and return how long clients waited in it.
 
-        The wait starts with the first invocation in the gap. It ends with the last completion, or with the gap.
+        The wait starts at the first invocation in the gap. It ends at the last completion, at `until_ns` at the latest.
         """
         asked = self._asked(since_ns, until_ns)
         if not asked:
@@ -135,12 +135,12 @@ class _Outages:
         return took_ns
 
     def _asked(self, since_ns: int, until_ns: int) -> Sequence[Call]:
-        """Return the commands invoked within this time, in order."""
+        """Return the commands invoked between the two times, in order of invocation."""
         first, end = bisect_left(self._invoked, since_ns), bisect_left(self._invoked, until_ns)
         return self._commands[first:end]
 
     def _leader_at(self, at_ns: int) -> str | None:
-        """Return the leader of the highest term at that time, from the nodes' event logs."""
+        """Return the leader at `at_ns` according to the event logs, or None. Among several, the highest term wins."""
         now: dict[str, tuple[str, int]] = {}
         for time_ns, node, role, term in self._roles:
             if time_ns <= at_ns:

@@ -41,8 +41,8 @@ def _commits(
 ) -> tuple[list[Anomaly], dict[int, tuple[int, int, Event]]]:
     """Check that leaders committed only entries of their own term that a majority had on disk.
 
-    Return the anomalies, and the highest entry that each term's leader committed: {term: (index, the entry's term,
-    event)}. The key is the leader's term, not the entry's, because the leaders of all later terms must have the entry.
+    Return the anomalies, and a dict {leader's term: (index, entry's term, event)} with the highest entry that each
+    leader committed. The key is the leader's term, because the leaders of all later terms must have the entry.
     """
     logs = {node: NodeLog() for node in nodes}
     held_by: dict[tuple[int, int], set[str]] = {}
@@ -80,8 +80,10 @@ def _commits(
 
 
 def _missing(timeline: list[Event], ledger: dict[int, tuple[int, int, Event]]) -> tuple[list[Anomaly], int]:
-    """Find new leaders without an entry that an earlier term committed; also return the number of
-    elections."""
+    """Find new leaders that lack an entry committed in an earlier term.
+
+    Return the anomalies and the number of elections.
+    """
     logs: dict[str, NodeLog] = {}
     anomalies, elections = [], 0
     for event in timeline:

@@ -40,7 +40,7 @@ def committed_log(history: History) -> Verdict:
 
 
 def want(call: Call) -> Want | None:
-    """Return the command as the log records it; None for reads and other operations."""
+    """Return the (op, key, value) that the log should contain for a call. Return None if the call is not a command."""
     op = COMMANDS.get(call.invoke.f)
     if op is None:
         return None

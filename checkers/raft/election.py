@@ -1,4 +1,4 @@
-"""Elections: at most one leader a term, at most one vote a term and node (Raft, §5.2).
+"""Checks elections: each term has at most one leader, and each node votes at most once per term (Raft, §5.2).
 
 Leaders are taken from each node's own event log and from its answers to Status; both are needed.
 """
@@ -17,7 +17,7 @@ SINGLE_LEADER, ONE_VOTE = "single-leader", "one-vote"
 
 
 def single_leader(history: History) -> Verdict:
-    """Judge that each term has one leader at most, elected by a majority's votes."""
+    """Check that each term has at most one leader, and that a majority voted for that leader."""
     anomalies: list[Anomaly] = []
     gaps = events.gaps(history)
     leaders = _leaders(history)
@@ -81,7 +81,10 @@ def _vote(event: dict[str, Any]) -> str | None:
 
 
 def _leaders(history: History) -> dict[int, dict[str, dict[str, Any]]]:
-    """Return {term: {node: the first event or answer in which the node says that it leads the term}}."""
+    """Return {term: {node: evidence}} for the nodes that claimed to be leader in each term.
+
+    The evidence is the first event with that claim, or else the first Status response with it.
+    """
     claims: dict[int, dict[str, dict[str, Any]]] = {}
     for node in events.nodes(history):
         for event in events.stream(history, node):

@@ -141,7 +141,10 @@ def _name(node: str, boot: int) -> str:
 
 
 def _gaps_in_boot(name: str, number: int, boot: list[Event], length: int) -> Iterator[str]:
-    """Yield the gaps in one boot's log. length: the number of events when the log was collected."""
+    """Yield a message for each part that is missing from the event log of one boot.
+
+    length: the number of events that the log had when it was collected
+    """
     if not boot:
         yield f"{name} is empty"
         return
@@ -158,7 +161,7 @@ def _gaps_in_boot(name: str, number: int, boot: list[Event], length: int) -> Ite
 
 
 def _unwritten(history: History) -> Iterator[str]:
-    """Yield a message for each boot whose Status reported a higher applied index than its event log shows.
+    """Yield a message for each boot in which a node's Status showed a higher applied index than its event log.
 
     A node reports only what it has already written to its event log, so some events must have been lost.
     """

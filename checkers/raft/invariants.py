@@ -36,8 +36,8 @@ def invariants(history: History) -> Verdict:
 def _events(history: History, said: dict[str, Any]) -> tuple[events.Event, ...]:
     """Return the events to show with a violation that the watchdog reported.
 
-    These are the events that the node wrote at the time of the violation, or else its last boot or role change before.
-    If the violation names no node, return the last commit of any node before it.
+    These are the events that the node wrote at the time of the violation. If there are none, return the node's latest
+    earlier boot or role change. If the violation names no node, return the latest earlier commit of any node.
     """
     time_ns, node = said["time_ns"], said.get("node")
     if not node:
@@ -51,7 +51,7 @@ def _events(history: History, said: dict[str, Any]) -> tuple[events.Event, ...]:
 def _operations(history: History, said: dict[str, Any]) -> tuple[int, ...]:
     """Return the indices of the reads that a "stale-answer" violation refers to; () for other violations.
 
-    A read matches if it was in flight at that node and time, and has the log index that the message names.
+    A read matches if it was in flight at the violation's node and time, and its log index appears in the message.
     """
     if said["kind"] != "stale-answer":
         return ()

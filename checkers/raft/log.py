@@ -38,10 +38,10 @@ def log_matching(history: History) -> Verdict:
 
 
 class _Logs:
-    """The logs of all nodes together.
+    """The combined logs of all nodes.
 
-    entries: (index, term) -> digest, the term of the entry before it (None: unknown), the event that shows it
-    applied: index -> the first event that applied it
+    entries: {(index, term): (digest, term of the previous entry or None if unknown, event that shows the entry)}
+    applied: {index: the first event that applied the entry at this index}
     """
 
     def __init__(self, *, complete: bool) -> None:

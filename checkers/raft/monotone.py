@@ -43,7 +43,7 @@ def monotone(history: History) -> Verdict:
 
 
 class _Node:
-    """One node's persistent state so far. complete: no event is missing."""
+    """Tracks one node's persistent state through its events. `complete` is true if no event is missing."""
 
     def __init__(self, *, complete: bool) -> None:
         self._complete = complete

@@ -93,7 +93,7 @@ def conclude_delays(
 
 @dataclass(frozen=True, slots=True)
 class _Moment:
-    """A start, kill or heal after which the cluster must soon have a leader.
+    """The time of a cluster start, a kill or a heal. The cluster must have a leader soon afterwards.
 
     own_step: the schedule step of the fault that was injected or healed
     """
@@ -107,7 +107,8 @@ class _Moment:
 class _Leaders:
     """Checks how soon the cluster had a leader after each start, kill and heal.
 
-    overtaken: the number of cases that could not be judged, because another fault came before a leader or the limit
+    overtaken: the number of cases that could not be judged, because another fault started while there was still no
+               leader and the time limit had not expired
     """
 
     def __init__(self, history: History) -> None:
@@ -172,7 +173,10 @@ class _Leaders:
             )
 
     def _overtaken(self, moment: _Moment) -> int | None:
-        """Return the time from which another fault excuses a missing leader; None if there is none."""
+        """Return the earliest time at or after `moment` when another fault was active, or None.
+
+        From that time on, the other fault may be the reason why there is no leader.
+        """
         excuses = [
             max(moment.at_ns, fault.inject_ns)
             for fault in self._faults
@@ -236,9 +240,9 @@ class _Signs:
 
 
 class _Followers:
-    """Judges how soon followers applied the commands that the leader applied while no fault was active.
+    """Checks how soon followers applied each command after the leader did, in periods without faults.
 
-    followed: commands that every follower applied in time
+    followed: the number of commands that every follower applied in time
     """
 
     def __init__(self, history: History) -> None:
@@ -258,7 +262,7 @@ class _Followers:
     def _led(self) -> list[Event]:
         """Return, for each command, the event in which a leader first applied it.
 
-        Only events in fault-free periods are returned, and only if enough of the period was left for the followers.
+        Include an event only if it is in a fault-free period that lasts long enough for followers to apply the command.
         """
         found: dict[int, Event] = {}
         for node in events.nodes(self._history):
@@ -315,7 +319,7 @@ def _syncs_ns(history: History) -> int:
 
 
 def _calm(history: History) -> list[tuple[int, int]]:
-    """Return the windows without a fault: before the first one, and after recovery from the last."""
+    """Return the fault-free periods (start, end): before the first fault, and after recovery from the last fault."""
     phases = history.facts["phases"]
     struck = [fault for fault in history.faults() if strikes_nodes(fault, history)]
     start, end = phases.get("load"), phases["end"]
@@ -331,9 +335,9 @@ def _calm(history: History) -> list[tuple[int, int]]:
 
 
 def _caught_up(applied: dict[str, dict[int, int]], at_ns: int) -> int:
-    """Return the time by which the nodes had applied the highest index that any node had applied at at_ns.
+    """Return the time at which the slowest node caught up with the highest index applied at `at_ns`.
 
-    Nodes that never applied that index are ignored. The result is never earlier than at_ns.
+    Nodes that never applied that index are ignored. The result is never earlier than `at_ns`.
     """
     early = (i for indices in applied.values() for i, time in indices.items() if time <= at_ns)
     highest = max(early, default=0)

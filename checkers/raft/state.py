@@ -20,10 +20,10 @@ MOST_SHOWN = 200
 
 
 def long_life() -> Iterator[tuple[str, str]]:
-    """Yield (kind, command) entries for cases that a short run with well-behaved clients never reaches.
+    """Yield log entries (kind, command) that test edge cases which do not occur in a short, normal run.
 
-    These are empty and repeated values, text that is not ASCII, a list that does not fit into one line of a snapshot,
-    and a day in which the other sessions expire.
+    The cases are empty values, repeated values, non-ASCII text, and a list that is too long for one line of a snapshot.
+    The entries also advance the time by one day, so that the sessions of other clients expire.
     """
     client, other = "long-lived é", "short-lived"
     for name in (client, other, client):
@@ -57,7 +57,7 @@ def long_life() -> Iterator[tuple[str, str]]:
 
 
 class State:
-    """The state after the entry at `index`. Entries must come in order, from index 1 on."""
+    """The reference state machine after it has applied the entry at `index`. Apply entries in order, starting at 1."""
 
     def __init__(self) -> None:
         self.index = 0
@@ -97,7 +97,7 @@ class State:
         return self._registers.get(key), tuple(self._lists.get(key, ()))
 
     def last_answer(self, command: str) -> dict[str, Any] | None:
-        """Return the latest answer of the command's session, None if there is none."""
+        """Return the latest response stored in the session of the client that sent `command`, or None."""
         session = self._sessions.get(json.loads(command).get("client"))
         answer: dict[str, Any] | None = session[2] if session is not None else None
         return answer
@@ -107,15 +107,15 @@ class State:
         return self._answers.get((client, sequence))
 
     def data(self) -> bytes:
-        """Return the data that a snapshot of this state has."""
+        """Serialize this state in the snapshot format, and return the bytes."""
         return "\n".join(map(_line, self._rows())).encode("utf-8", "surrogatepass")
 
     def digest(self) -> str:
-        """Return the digest that a snapshot of this state has."""
+        """Return the hash of this state's snapshot data."""
         return blake2b(self.data(), digest_size=8).hexdigest()
 
     def difference(self, data: bytes) -> str:
-        """Describe the first difference of a snapshot's data from this state; "" if there is none."""
+        """Compare the snapshot `data` with this state, and describe the first difference. Return "" if they match."""
         for right, found in zip_longest(self.data().split(b"\n"), data.split(b"\n"), fillvalue=b"nothing"):
             if right != found:
                 return f"it has {_shown(found)} where its entries give {_shown(right)}"

@@ -3,17 +3,17 @@
 The watchdog compares each node's event log with the synced part of its disk, which is what would remain
 after a power loss. So it finds a bug at the event that causes it, before a client can notice.
 
-These are the violations that it and clusters/orchestrator/simulation/checks.py report, each with what must hold.
+The watchdog and clusters/orchestrator/simulation/checks.py report the violations below. Each item states the rule.
 The numbers are sections of Raft's paper.
 
 - vote-not-durable, ack-not-durable, entries-not-durable: a vote or an acknowledgement leaves a node only after its
   disk has stored it.
-- not-synced: the log's code calls fsync for each file and directory before it takes them for durable.
+- not-synced: the log's code calls fsync for each file and directory before it treats them as durable.
 - entries-lost: a node that starts again, or shortens its log, has every entry that its disk held; only a leader's
   entries replace others.
 - term-fell, vote-forgotten, two-votes: terms and votes never go back, not even after a restart.
-- term-ignored, old-message-obeyed: a message of a later term takes a node there; one of an earlier term changes
-  nothing (5.1).
+- term-ignored, old-message-obeyed: a node that receives a message from a later term moves to that term. A message
+  from an earlier term changes nothing (5.1).
 - term-without-election: a term begins only when a node starts an election (Raft, 5.2).
 - no-pre-vote, needless-pre-vote: an election needs the support of a majority that hears no leader (Ongaro's
   dissertation, 9.6).
@@ -23,23 +23,23 @@ The numbers are sections of Raft's paper.
 - needless-election, election-postponed: only a message of the leader, or a vote that a node grants, postpones its
   next election (5.2).
 - no-election: a node that hears no leader starts an election within its longest timeout (5.2).
-- false-claim: a candidate tells the truth about the end of its log (5.4.1), and a follower about what it has and
+- false-claim: a candidate correctly reports its last log entry (5.4.1). A follower correctly reports its entries and
   where a conflict begins (5.3).
 - leader-ignored: a candidate follows the leader of its term (5.2).
 - same-timeout: election timeouts are random (5.2).
 - two-leaders: a term has at most one leader.
 - leads-alone, needless-step-down: a leader steps down if it hears from no majority, and only then.
 - silent-leader: a leader sends heartbeats more often than the shortest election timeout.
-- left-behind, sent-too-much: a leader sends each follower that answers what it lacks: once, and within the limits
-  of size and window; it keeps what follows a snapshot that is on its way.
-- append-refused: a follower accepts what follows an entry that it has (5.3).
-- commit-late: an entry is committed as soon as the leader knows that a majority has it, or a follower that it is
-  committed.
-- wrong-ticks: the leader tells the state machine the time, as often as it should.
+- left-behind, sent-too-much: a leader sends missing entries to each responsive follower, once, and within the size
+  and window limits. While a follower installs a snapshot, the leader keeps the entries after that snapshot.
+- append-refused: a follower accepts new entries if it has the entry that precedes them (5.3).
+- commit-late: a leader commits an entry as soon as it knows that a majority has it. A follower commits an entry as
+  soon as it learns that the entry is committed.
+- wrong-ticks: the leader sends clock ticks to the state machine at the correct interval.
 - commit-not-durable, commit-differs, commit-fell, commit-of-nothing: a committed entry is on a majority of disks
   and never changes.
-- match-unheard, match-fell: a leader takes a follower to have what it has acknowledged in this term, and no less
-  later.
+- match-unheard, match-fell: a leader's match index for a follower never exceeds what the follower acknowledged in this
+  term, and never decreases.
 - no-own-entry: a leader begins its term with an entry of its own (8).
 - commit-of-earlier-term: only entries of the leader's own term are committed by counting (5.4.2).
 - lost-commit: every later leader has all committed entries.
@@ -47,30 +47,30 @@ The numbers are sections of Raft's paper.
 - apply-order, apply-differs, applied-twice: every entry is applied once, in order, with the same outcome on all
   nodes; a retried command takes effect once.
 - wrong-outcome: a session knows which commands are new, repeated or late.
-- wrong-answer: clients are told what the applied entries give, never that a command in the log had no effect, and
-  who leads.
-- state-differs: nodes that applied the same entries have the same state: in each snapshot, at the end of the run,
-  and in one of 16 runs after a day more, with long lists and sessions that expire.
-- state-went-back, snapshot-fell: a snapshot never takes a node's state back, and no older one replaces it.
+- wrong-answer: responses match the applied entries and name the correct leader. A response never says that a command
+  in the log had no effect.
+- state-differs: nodes that applied the same entries have the same state. This is checked in each snapshot and at the
+  end of the run. One in 16 runs also checks it after an extra day, with long lists and expiring sessions.
+- state-went-back, snapshot-fell: a snapshot never reverts a node's state, and is never replaced by an older snapshot.
 - log-cut-early: a node removes entries from its log only when a durable snapshot contains them.
 - bad-restart: a node that is killed right after it saves a snapshot starts again with all of its entries, and its
   vote.
-- snapshot-ignored: a node installs a leader's snapshot if its log lacks entries of it (7).
+- snapshot-ignored: a node installs a leader's snapshot if its own log lacks entries that the snapshot covers (7).
 - log-grows: nodes take snapshots and shorten their logs.
-- untold, status-differs: the event log has everything that a node applies, before messages and answers show it; its
-  status tells no more.
+- untold, status-differs: a node writes each applied entry to its event log before any message or response reveals it.
+  The node's status is never ahead of its event log.
 - stale-answer: a read sees everything that was committed before it began.
 - read-unconfirmed, round-differs: a majority confirms the leader after the read began (Ongaro's dissertation, 6.4).
 - unanswered, answered-twice: every request gets one answer.
-- corrupt-log, log-refused: a node does not start from a damaged log, and starts from every other.
-- memory-leak: when a run ends, a node remembers no more than what is pending.
+- corrupt-log, log-refused: a node refuses to start if its log is damaged, and only then.
+- memory-leak: when a run ends, a node keeps in memory only what is still pending.
 - node-died: no node stops with an internal error.
 - no-progress: a healthy majority commits within 6 s (60 s if election timeouts are close together).
 - no-end: time moves on, and no event computes for 10 CPU seconds.
 - message-storm: messages do not multiply: a simulated second has at most 5,000 events, and 50 more for each
   operation; a snapshot is not sent five times within a second.
 - silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
-- workers-offline: after the last fault the leader takes every worker for online.
+- workers-offline: after the last fault the leader considers every worker online.
 - no-recovery, no-final-reads, not-settled: after the last fault the cluster answers, and all nodes catch up; the
   message names the node that did not, and its first error.
 """
@@ -113,12 +113,12 @@ class _Node:
     """The observed state of one node.
 
     disk:  the terms of the log entries that are synced to its disk, from index 1 on
-    first_held: {index: the lowest term of any entry that its disk has held at that index since the node started}
+    first_held: {log index: the lowest term stored on disk at that index since the node started}
     snapshot_index: the index of the last entry in its durable snapshot
-    unsynced: the records that it was writing when it went down
-    before: two versions of `disk` at the time it went down: without and with the unsynced records
+    unsynced: the records that the node was writing when it stopped
+    before: two versions of `disk` at the time the node stopped: one without and one with the unsynced records
     promised: the highest term in its event log
-    votes: {term: the candidate that it voted for}
+    votes: {term: the candidate that the node voted for}
     """
 
     disk: list[int] = field(default_factory=list)
@@ -236,7 +236,7 @@ class Watchdog:
                 self._remember(node, time_ns, record)
 
     def _check_rewrite(self, node: str, time_ns: int, record: Any) -> None:
-        """Check that a log that is written anew keeps its entries, except those that a snapshot contains."""
+        """Check that a node keeps all entries when it rewrites its log, except the entries covered by a snapshot."""
         disk, base = self._nodes[node].disk, record.base_index
         if self._ledger[base - 1 : base] != [record.base_term]:
             message = (
@@ -339,7 +339,7 @@ class Watchdog:
         self._supporters.setdefault((term, candidate), {candidate}).add(node)
 
     def asks_for_votes(self, term: int, candidate: str) -> None:
-        """Record that a candidate's request for votes arrived, perhaps before its disk holds the term."""
+        """Record that a candidate's vote request arrived. The candidate may not have stored the term on disk yet."""
         self._begun.add(term)
         self._candidates.add((term, candidate))
 
@@ -372,7 +372,7 @@ class Watchdog:
             self._object("no-progress", message, now_ns, "")
 
     def waits(self, node: str, time_ns: int, timeout_ns: int) -> None:
-        """Record an election timeout that a node has drawn."""
+        """Record a node's random election timeout, and report a violation if the same value occurs too often."""
         self._timeouts[timeout_ns] += 1
         if self._timeouts[timeout_ns] == SAME:
             message = (
@@ -481,7 +481,7 @@ class Watchdog:
     def acknowledges(
         self, node: str, time_ns: int, client: str, sequence: int, answer: dict[str, Any]
     ) -> None:
-        """Check the answer to a client's command."""
+        """Check a node's response to a client's command against the reference state machine."""
         expected = self.state.answer(client, sequence)
         if answer != expected:
             but = f"its entry gives {expected}" if expected else "no node has applied it"
@@ -512,7 +512,7 @@ class Watchdog:
         self._nodes[node].unsynced = unsynced
 
     def _check_recovered(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        """Check that a node starts with the log that it had."""
+        """Check that a restarted node recovered the log that was on its disk when it stopped."""
         of, base = self._nodes[node], fields["base_index"]
         of.before = of.disk, _after(of.disk, self._ledger, of.unsynced)
         ends = [_end(terms) for terms in of.before]
@@ -720,7 +720,10 @@ class Watchdog:
             self._object("apply-differs", message, time_ns, node)
 
     def _snapshot(self, node: str, time_ns: int, fields: dict[str, Any]) -> None:
-        """Check that a snapshot matches other nodes' state at its index, and that restoring it undoes no entries."""
+        """Check that a snapshot matches the state of other nodes at the same index.
+
+        If the node restored the snapshot, also check that this did not undo any applied entries.
+        """
         of, index = self._nodes[node], fields["index"]
         self._check_state(node, time_ns, index, (fields["term"], fields["digest"]))
         if not fields["restored"]:
@@ -758,7 +761,7 @@ def _end(terms: Sequence[int]) -> tuple[int, int]:
 
 
 def _after(terms: Sequence[int], committed: Sequence[int], records: Iterable[Any]) -> list[int]:
-    """Return the terms of a log's entries after these records."""
+    """Apply the disk `records` to a log whose entries have the given `terms`, and return the new list of terms."""
     after = list(terms)
     for record in records:
         if hasattr(record, "entry"):

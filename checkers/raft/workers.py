@@ -121,7 +121,10 @@ class _Judge:
                 yield Anomaly("offline-after-election", message, time_ns=at_ns)
 
     def _may_be_silent(self, worker: str, since_ns: int, at_ns: int) -> bool:
-        """Return whether a fault, an exit or the host may have held back three heartbeats before at_ns."""
+        """Return whether the worker may have missed three heartbeats before `at_ns` for an external reason.
+
+        Such reasons are a fault, an exit of the worker, and an overloaded host.
+        """
         history = self._history
         return (
             lag_within(history.lag, since_ns, at_ns) >= SILENCE_NS
@@ -157,7 +160,7 @@ class _Judge:
             self.anomalies.append(Anomaly("online-while-stopped", message, time_ns=at_ns))
 
     def _leaderless_ns(self, since_ns: int, until_ns: int) -> int:
-        """Return the total time between since_ns and until_ns during which leader changes left no leader answering."""
+        """Return how long no leader responded between the two times because of leader changes, in total."""
         return sum(
             max(0, min(came_ns, until_ns) - max(left_ns + POLL_NS, since_ns))
             for left_ns, came_ns in self._changes
@@ -208,11 +211,11 @@ class _Judge:
             self.unknown.append(f"{said}, but only for {took}")
 
     def _await(self, worker: str, since_ns: int, until_ns: int, *, online: bool, must: bool) -> int:
-        """Return how long it took until a leader reported the worker online, or offline; 0 if that is not
-        known.
+        """Return how long it took until a leader reported the worker in the state `online`; 0 if that is unknown.
 
-        The change may have happened at any time between two answers, so it is late only if an answer after
-        the bound still shows the old state."""
+        The state may have changed at any time between two responses. So the change counts as late only if a response
+        after the time limit still shows the old state.
+        """
         wrong_ns = since_ns
         for at_ns, is_online in self._seen(worker, since_ns, until_ns):
             if is_online is online:

@@ -6,7 +6,7 @@ from crosswind.checkers.history import History
 
 
 def still_harmed(history: History) -> list[str]:
-    """Return a reason for an unknown verdict for each fault that stayed active although it was healed.
+    """Return a message for each fault that stayed active after it was healed. Each makes the verdict unknown.
 
     While such a fault is active, checks that depend on timing or on the network prove nothing.
     """

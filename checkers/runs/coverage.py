@@ -7,8 +7,8 @@ The verdict is vacuous in each of these cases:
 - There is no proof that a fault took effect, or the system's own traffic refutes the proof (refuted.py).
 - There is no proof that the two faults of a pair happened in the planned order (pairs.py).
 
-A hunt keeps its own count of the kinds of fault that were proven. So it may allow a run that injects faults back to
-back to skip some of them. A warning then names the skipped faults.
+A hunt tracks across its runs which kinds of fault were proven. So it may allow a run with back-to-back faults to
+skip some kinds. A warning then names the skipped faults.
 
 The verdict is unknown if a fault was still active at the end, since other checkers assume a healthy system at that
 time. It is also unknown if final reads were not answered, since they are what would reveal lost data.
@@ -132,7 +132,7 @@ def _unfilled(history: History) -> Iterator[str]:
 
 
 def slow_connects(history: History) -> str:
-    """Say how often clients were too slow to connect, with the remedy; "" if they never were."""
+    """Return a message that says how often connecting exceeded the timeout, and how to fix that; "" if it never did."""
     times = history.facts.get("slow_connects")
     said = f"connecting took over timeout_s {count(times or 0, 'time')} while no fault was active"
     return f"{said}: {CONNECT_FASTER}" if times else ""
@@ -195,7 +195,7 @@ def _no_effect(history: History, faults: list[FaultWindow]) -> Iterator[str]:
 
 
 def _apart(calls: CallTable, faults: list[FaultWindow]) -> Iterator[str]:
-    """Yield a reason for each nemesis during whose faults no operation was in flight."""
+    """Yield a message for each kind of fault that never overlapped with a client operation."""
     for nemesis in sorted({fault.word for fault in faults}):
         windows = [fault for fault in faults if fault.word == nemesis]
         if not any(calls.in_flight(*exposed(fault)) for fault in windows):

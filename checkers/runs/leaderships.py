@@ -29,7 +29,7 @@ QUIET_NS = 5 * NS_PER_S
 
 @dataclass(frozen=True, slots=True)
 class Leadership:
-    """A node became leader of a term. In systems without event logs the harness counts the terms."""
+    """A record that a node became leader of a term. If the system has no event logs, the harness numbers the terms."""
 
     time_ns: int
     node: str
@@ -40,7 +40,8 @@ class Leadership:
 class _Poll:
     """The nodes' answers to one poll of their roles.
 
-    claims: {node that claims to be leader: its term}. A node's term changes only after it has denied being leader
+    claims: {node: term} for the nodes that claim to be leader. A node gets a new term only after it has answered that
+            it is not the leader
     """
 
     time_ns: int
@@ -78,7 +79,7 @@ def observed(history: History) -> list[Leadership]:
 
 
 def failovers(history: History, won: Sequence[Leadership]) -> list[Leadership]:
-    """Return the entries of `won` in which a different node became leader after the load had started."""
+    """Return the leaderships in `won` that began after the load had started and replaced another node as leader."""
     load_ns = (history.facts.get("phases") or {}).get("load", 0)
     return [
         new

@@ -18,9 +18,10 @@ def logs(history: History) -> Verdict:
 
 
 def judge_logs(nodes: Mapping[str, Mapping[str, Any]]) -> Verdict:
-    """Check that no node logged a line that matches its patterns. `nodes` maps each node to the facts of its logs.
+    """Check that no node logged a line that matches one of its `log_patterns`.
 
-    An unreadable log makes the verdict unknown only if there were patterns to search it for.
+    `nodes` maps each node's name to the data collected about its logs. An unreadable log makes the verdict unknown only
+    if the node has patterns.
     """
     searched = {node for node, said in nodes.items() if said["patterns"]}
     patterns = [*dict.fromkeys(pattern for said in nodes.values() for pattern in said["patterns"])]
@@ -62,9 +63,9 @@ def _anomaly(node: str, match: Mapping[str, Any]) -> Anomaly:
 
 
 def _missing(nodes: Mapping[str, Mapping[str, Any]]) -> Iterator[tuple[str, bool]]:
-    """Yield a sentence for each log file that some node never had, and a flag.
+    """Yield (message, is_serious) for each log file that never existed on at least one node.
 
-    The flag is true if no node had the file although there were patterns to search it for.
+    `is_serious` is true if the file existed on no node, although there were patterns to search for in it.
     """
     for file in dict.fromkeys(file for said in nodes.values() for file in said["files"]):
         named = {node: said for node, said in nodes.items() if file in said["files"]}

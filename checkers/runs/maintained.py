@@ -10,7 +10,7 @@ MAINTENANCE = "maintenance"
 
 
 def broken_actions(faults: Sequence[FaultWindow]) -> list[str]:
-    """Return one message for each action that has a bug."""
+    """Return one message for each maintenance action that does not exist or that raised an unexpected exception."""
     facts = [fault.evidence for fault in faults if fault.nemesis == MAINTENANCE]
     return list({one.get("action"): one["bug"] for one in facts if "bug" in one}.values())
 

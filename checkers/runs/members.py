@@ -1,4 +1,7 @@
-"""Members: after a change (nemesis/operator/membership.py) and at the end, all nodes come to list the same members."""
+"""Checks that all nodes eventually list the same cluster members.
+
+This must hold after each membership change (nemesis/operator/membership.py), and at the end of the run.
+"""
 
 from __future__ import annotations
 

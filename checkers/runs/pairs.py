@@ -14,9 +14,9 @@ RECOVERY_S = 2.0
 
 
 def made_pairs(history: History) -> list[tuple[Mapping[str, Any], str]]:
-    """Return the stored record of each pair of faults whose second fault was started, with a message.
+    """Return (stored record, problem) for each pair of faults in which the second fault was started.
 
-    The message says why the pair is not proven, and is "" if it is proven.
+    `problem` says why there is no proof that the pair ran as planned. It is "" if there is proof.
     """
     faults = {fault.step: fault for fault in history.faults()}
     made = history.facts.get("back_to_back", {}).get("pairs", ())
@@ -29,12 +29,12 @@ def made_pairs(history: History) -> list[tuple[Mapping[str, Any], str]]:
 
 
 def proven_pairs(history: History) -> list[str]:
-    """Return the names of the pairs of faults that provably ran as planned. A name repeats for each such time."""
+    """Return the names of the fault pairs that are proven to have run as planned, once for each occurrence."""
     return [pair["name"] for pair, lacking in made_pairs(history) if not lacking]
 
 
 def unproven_pairs(history: History) -> Iterator[str]:
-    """Yield a reason for each requested pair of faults that never provably ran as planned."""
+    """Yield a message for each requested fault pair if there is no proof that it ever ran as planned."""
     made = made_pairs(history)
     for asked in history.facts.get("back_to_back", {}).get("asked_pairs", ()):
         lacks = [

@@ -1,8 +1,8 @@
 """Checks that a system made progress: another leader took over, and clients were served during and after faults.
 
-It is for systems that tell the harness only which node leads. The verdict is vacuous if the leader was hit but no
-other node took over, or if no operation succeeded while faults spared a majority. Such a run could not have shown
-what these faults break.
+It is for systems that report only which node is the leader. The verdict is vacuous if a fault hit the leader but no
+other node took over. It is also vacuous if no operation succeeded during faults that hit only a minority of the nodes.
+Such a run could not have revealed the bugs that these faults trigger.
 """
 
 from __future__ import annotations
@@ -86,12 +86,15 @@ def can_fail_over(history: History) -> bool:
 
 
 def has_leaders(history: History) -> bool:
-    """Return whether the system has leaders. For older runs, this is inferred from their failover_s."""
+    """Return whether the system has leaders. Older runs did not store this, so it is inferred from `failover_s`."""
     return bool(history.facts.get("has_leaders", history.facts.get("failover_s", 0) is not None))
 
 
 def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
-    """Return the anomalies, and the reasons for an unknown verdict, for nodes that did not serve after the faults."""
+    """Check that the nodes served clients again after the faults.
+
+    Return a list of anomalies, and a list of reasons for an unknown verdict.
+    """
     call, phases, faults = history.facts["roll_call"], history.facts["phases"], list(history.faults())
     damaged = {node for fault in faults if _damages(fault) for node in fault.nodes}
     damaged |= {node for fault in faults for node in fault.evidence.get("excused", ())}
@@ -138,7 +141,10 @@ def _damages(fault: FaultWindow) -> bool:
 
 
 def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
-    """Return the anomalies, and the reasons for an unknown verdict, if nothing succeeded after the last fault."""
+    """Check that some operation succeeded after the last fault.
+
+    Return a list of anomalies, and a list of reasons for an unknown verdict.
+    """
     phases = history.facts.get("phases") or {}
     if history.facts.get("recovered") is not False or "heal" not in phases or "end" not in phases:
         return [], []
@@ -191,7 +197,7 @@ def _leading(history: History, at_ns: int) -> list[str]:
 
 
 def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -> Iterator[str]:
-    """Yield a reason if no operation succeeded during any fault that spared a majority.
+    """Yield a message if no operation succeeded during the faults that hit only a minority of the nodes.
 
     Faults shorter than a failover do not count, since they may end before clients can be served again.
     """
@@ -209,7 +215,7 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
 
 
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
-    """Return the faults that left a majority of the nodes of each role unaffected.
+    """Return the faults that affected fewer than half of the nodes in each role.
 
     Nodes hit by concurrent faults count as affected too.
     """
@@ -229,7 +235,7 @@ def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
 
 
 def _hit_during(fault: FaultWindow, faults: list[FaultWindow]) -> set[str]:
-    """Return the nodes that this fault hit, and that others hit at some time while it lasted."""
+    """Return the nodes affected by `fault` or by any fault that overlaps it in time."""
     start_ns, end_ns = fault.inject_ns, fault.healed_ns or math.inf
     return {
         node

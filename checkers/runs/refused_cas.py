@@ -33,9 +33,10 @@ REMEDY = "if False meant something other than a mismatch, raise crosswind.Fail i
 
 
 class _Refusal(NamedTuple):
-    """A cas that returned False, with the operations that showed its expected value before and after it.
+    """A cas that returned False although the register held the expected value.
 
-    before: None if the register was still empty
+    before: the call that showed this value before the cas; None if the register was still empty
+    after:  the call that showed this value after the cas
     """
 
     cas: Call
@@ -52,8 +53,8 @@ class _Register:
     value:    the value that the latest successful operation read or wrote
     shown_by: the call that first showed this value
     doubt_ns: when a write last ended with an unknown outcome; None once a later write has succeeded
-    refusals: the cas operations that expected `value` and returned False, until an operation shows the value again
-    deletes:  {index of a delete that did not fail: when it was acknowledged, or infinity}
+    refusals: the cas operations that expected `value` and returned False. They are kept until `value` is seen again
+    deletes:  {operation index: time of acknowledgement, or infinity if there is none} for deletes that did not fail
     """
 
     value: Value = None
@@ -69,9 +70,10 @@ class _Register:
 
 
 def with_refused_cas(verdict: Verdict, history: History) -> Verdict:
-    """Return the linearizability verdict, extended by compare-and-sets that wrongly returned False.
+    """Add the compare-and-sets that wrongly returned False to a linearizability verdict, and return the new verdict.
 
-    They become anomalies, or a warning if a conflict may explain them. Only a yes for a user's system is changed.
+    They are reported as anomalies, or in a warning if a conflict may explain them. The verdict is changed only if it
+    is YES and the run tested a user-defined system.
     """
     from crosswind.checkers.online.stored import streamed, table_of  # with numpy
 
@@ -146,7 +148,11 @@ def _show(register: _Register, call: Call, done: Op) -> Iterator[_Refusal]:
 
 
 def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everything: CallTable) -> bool:
-    """Return whether a cas ran alone, at a node that had acknowledged a write since the last fault."""
+    """Return whether neither a conflict nor a fault can explain why a cas returned False.
+
+    This requires that no other operation was in flight, and that no earlier write may still hold a lock. If there was
+    a fault, the node must also have acknowledged a write between the end of the last fault and the cas.
+    """
     since_ns, until_ns = refusal.cas.invoke.time_ns, refusal.done.time_ns
     if refusal.may_be_locked or everything.count_in_flight(since_ns, until_ns) > 1:
         return False

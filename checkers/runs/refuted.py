@@ -12,7 +12,10 @@ from crosswind.checkers.words import count
 
 
 def refuted(history: History) -> Iterator[str]:
-    """Yield a reason for each fault of a user's system that did not do what its proof says."""
+    """Yield a message for each fault that was reported as effective, although the run shows that it was not.
+
+    Only runs of user-defined systems are checked.
+    """
     if "system" not in history.facts:
         return
     faults = list(history.faults())
@@ -67,7 +70,7 @@ def cuts_clients(fault: FaultWindow) -> bool:
 
 
 def _only_at_clients(faults: Sequence[FaultWindow]) -> Iterator[str]:
-    """Yield a reason for each fault that is proven between clients and nodes, but had no effect between nodes."""
+    """Yield a message for each kind of fault that took effect between clients and nodes, but never between nodes."""
     for word in sorted({fault.word for fault in faults if fault.took_effect and cuts_clients(fault)}):
         between = [fault for fault in faults if fault.word == word and not cuts_clients(fault)]
         if between and not any(fault.took_effect for fault in between):
@@ -95,9 +98,10 @@ def _silent_until_ns(span: Mapping[str, Any], faults: Sequence[FaultWindow]) -> 
 def _served_meanwhile(
     history: History, fault: FaultWindow, span: Mapping[str, Any], faults: Sequence[FaultWindow]
 ) -> str:
-    """Return a reason if operations succeeded at nodes that the fault should have silenced; otherwise "".
+    """Return a message if operations succeeded at nodes that the fault should have paused or stopped; otherwise "".
 
-    A client that follows redirects may have been served by any node, so it refutes only a fault that hit all nodes.
+    If clients follow redirects, any node may have served them. Their operations then count only if the fault hit all
+    nodes.
     """
     from crosswind.checkers.online.stored import table_of  # with numpy
 

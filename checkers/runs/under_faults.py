@@ -1,4 +1,4 @@
-"""How many operations succeeded while faults lasted: a history in which none did says little about faults."""
+"""Counts the operations that succeeded during faults. If none did, the history says little about fault tolerance."""
 
 from __future__ import annotations
 
@@ -53,9 +53,10 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
 
 
 def exposed(fault: FaultWindow) -> tuple[int, float]:
-    """Return the start and end of the time in which a fault affects operations.
+    """Return the period (start, end) in which a fault affects operations.
 
-    A crash at a crash point happens during the injection, so its span includes the injection and the heal.
+    For a fault that crashes a node at a crash point, the crash happens while the fault is being injected. Its period
+    therefore runs from the start of the injection to the end of the heal.
     """
     since_ns, until_ns = (
         (fault.inject_ns, fault.healed_ns) if fault.does.at_points else (fault.injected_ns, fault.heal_ns)
@@ -73,9 +74,10 @@ def _inside(ops: Sequence[Op], edges: Sequence[tuple[float, bool]]) -> Iterator[
 
 
 def _faults(history: History) -> list[tuple[str, float, float]]:
-    """Return each fault's name, start and end.
+    """Return (name, start, end) for each fault.
 
-    They come from the facts for a history read from another tool's file, and otherwise from our nemesis' operations.
+    For a history imported from another tool, they come from `history.facts`. Otherwise they come from the nemesis
+    operations.
     """
     found = history.facts.get("faults")
     if found is None:

@@ -71,8 +71,8 @@ def failing_while_mixed(history: History, faults: Sequence[FaultWindow], calls: 
     """Return a warning if the success rate of operations fell sharply while nodes ran different versions.
 
     The rate is checked overall, per function and per node. A fall is only a warning, since it breaks no guarantee.
-    Only periods without a fault count. They are compared with the time before the first upgrade. That time is short,
-    so they are also compared with all periods without mixed versions.
+    Only fault-free periods are measured. The first baseline is the time before the first upgrade. That time is short,
+    so all periods without mixed versions serve as a second baseline.
     """
     mixed = [*_mixed(history, moves(faults))]
     if not mixed:
@@ -103,7 +103,10 @@ class _Successes(NamedTuple):
 
     @classmethod
     def of(cls, calls: Counter[Kind], f: str | None = None, node: str | None = None) -> _Successes:
-        """Count the calls of one function or node, or all. A redirect is neither a success nor a failure."""
+        """Count the successful calls and all calls. If `f` or `node` is given, count only the matching calls.
+
+        Redirected calls are ignored, since a redirect is neither a success nor a failure.
+        """
         kinds = [it for it in calls if f in (None, it[0]) and node in (None, it[2]) and it[1] != "redirected"]
         return cls(sum(calls[it] for it in kinds if it[1] == "ok"), sum(calls[it] for it in kinds))
 
@@ -150,7 +153,7 @@ def _calm(history: History, faults: Iterable[FaultWindow]) -> Iterator[tuple[int
 
 
 def _mixed(history: History, changes: Sequence[Move]) -> Iterator[tuple[int, float]]:
-    """Yield the times during which two nodes of one role had different versions."""
+    """Yield the periods (start, end) in which two nodes with the same role ran different versions."""
     roles = history.facts.get("roles") or {}
     now = {node: it["first"] for node, it in (history.facts.get("versions") or {}).items()}
     for move, later in pairwise([*changes, None]):

@@ -37,14 +37,14 @@ def transactions(
 
     An operation's value is a list of micro-operations: ["append", key, element] and ["r", key, elements or
     None], or ["w", key, value] and ["r", key, value]. A crashed transaction may have happened at any time
-    after its invocation, or never; it counts where a read saw what it wrote.
+    after its invocation, or never. It counts as committed if a read saw one of its writes.
 
-    consistency: one of MODELS, or several that must all hold: in a list, or with commas
-    initial:     what every register holds before the first write
+    consistency: a name from MODELS, or several names as a list or a comma-separated string. All of them must hold
+    initial:     the value of every register before the first write
 
-    A yes rests on an order that explains every read and that was checked independently; it is in
-    evidence["certificate"]. Raises HistoryError if the operations are no such transactions, if an answer does
-    not match its request, or if there is no such model.
+    For a YES, evidence["certificate"] has an order that explains every read and was checked independently.
+    Raises HistoryError if the operations do not have the form above, if a response does not match its request,
+    or if the model is unknown.
     """
     from crosswind.checkers.transactions.judge import judge_columns
     from crosswind.checkers.transactions.micro_ops import to_columns

@@ -83,7 +83,10 @@ class Causes:
                 )
 
     def explained(self, cycle: Cycle) -> Cycle:
-        """Return the cycle with `via` set on each VIEW dependency: the causal path from its source to the reader."""
+        """Return a copy of the cycle in which each VIEW dependency has its `via` field set.
+
+        `via` is the causal path from the dependency's source to the transaction that made the read.
+        """
         return cycle._replace(
             steps=tuple(
                 step._replace(via=self._path(step)) if step.relation == VIEW else step for step in cycle.steps
@@ -91,7 +94,9 @@ class Causes:
         )
 
     def _causes(self, t: int) -> Iterator[tuple[int, Read | None]]:
-        """Yield the direct causal predecessors of transaction `t`, each with the read that saw it, or None.
+        """Yield (predecessor, read) for each direct causal predecessor of transaction `t`.
+
+        `read` is the read in `t` that saw the predecessor's write, or None for the previous transaction of the process.
 
         A read of a list depends on every transaction that appended one of its elements.
         """
@@ -116,10 +121,10 @@ class Causes:
         return clock.get(chain, 0) >= number
 
     def _overwritten(self, read: Read, clock: Clock) -> Iterator[Step]:
-        """Yield dependencies from the writers of the key in the reader's causal past to the writer that `read` saw.
+        """Yield the dependencies that order other writes of the key before the write that `read` saw.
 
-        Only the last writer in each chain (see Causes) is needed. It is skipped if it already causally precedes the
-        version that was read.
+        This applies to the writers in the reader's causal past. Only the last such writer in each chain (see Causes)
+        is needed. A writer is skipped if it already causally precedes the version that was read.
         """
         known = self._clocks.get(read.writer, {})
         for chain, numbers in self._writers[read.key].items():
@@ -148,7 +153,7 @@ class Causes:
         return chain
 
     def _path(self, view: Step) -> tuple[Step, ...]:
-        """Return the dependencies that lead from the source of `view` to the transaction that made its read.
+        """Return the causal path from the source of the dependency `view` to the transaction that ran `view.read`.
 
         Return an empty tuple if that transaction read directly from the source.
         """

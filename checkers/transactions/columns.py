@@ -19,7 +19,7 @@ Bytes = npt.NDArray[np.uint8]
 
 
 class Plain(NamedTuple):
-    """Columns as lists, which plain Python reads faster."""
+    """Some columns of TransactionColumns as Python lists, which are faster to index than numpy arrays."""
 
     status: list[int]
     process: list[int]
@@ -108,7 +108,7 @@ class TransactionColumns:
         return int(np.searchsorted(self.first, micro_op, "right")) - 1
 
     def read(self, micro_op: int) -> list[int]:
-        """Return a list read's elements."""
+        """Return the list elements that the read `micro_op` returned, as version numbers."""
         elements: list[int] = self.elements[
             self.element_first[micro_op] : self.element_first[micro_op + 1]
         ].tolist()

@@ -59,7 +59,7 @@ class Model(NamedTuple):
     time: int = 0
 
     def includes(self, rule: str) -> bool:
-        """Return whether the model forbids all that the rule forbids."""
+        """Return whether this model is at least as strong as the isolation level `rule`."""
         return rule in _INCLUDED[self.rule]
 
 
@@ -177,7 +177,7 @@ def forbids(consistency: str, anomaly: str) -> bool:
 
 
 def ruled_out(anomalies: Iterable[str]) -> list[str]:
-    """Return the weakest models that a history with these anomalies breaks; it breaks stronger ones too."""
+    """Return the weakest models that these anomalies violate. All stronger models are violated too."""
     found = set(anomalies)
     broken = [name for name in MODELS if any(forbids(name, anomaly) for anomaly in found)]
     return [name for name in broken if not any(_weaker(other, name) for other in broken)]

@@ -69,7 +69,10 @@ def _shortest(graph: Graph, stuck: Collection[int], opening: int, others: int) -
 
 
 def _core(graph: Graph, stuck: Collection[int], allowed: int) -> set[int]:
-    """Return the nodes left after repeatedly removing those without an incoming or an outgoing `allowed` link."""
+    """Return the nodes of `stuck` that may be on a cycle of links whose types are in `allowed`.
+
+    Nodes that lack an incoming or an outgoing link of these types are removed repeatedly, until no such node is left.
+    """
     core = set(stuck)
     out: dict[int, list[int]] = {node: [] for node in core}
     into: dict[int, list[int]] = {node: [] for node in core}
@@ -92,7 +95,7 @@ def _core(graph: Graph, stuck: Collection[int], allowed: int) -> set[int]:
 
 
 def name_of(cycle: Cycle, rule: str) -> str:
-    """Return the anomaly that a cycle is, such as "G-single-item-realtime"."""
+    """Return the name of the anomaly that a cycle represents, such as "G-single-item-realtime"."""
     kind = max((_kind(each, rule) for each in _ends(cycle)), key=_rank)
     times = [step.relation for step in _steps(cycle) if step.relation in (PROCESS, REALTIME)]
     if kind == "fractured-read" and rule == "causal" and (times or any(step.via for step in cycle.steps)):

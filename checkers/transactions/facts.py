@@ -1,4 +1,4 @@
-"""What transactions read and wrote, and what is wrong with a read by itself."""
+"""Finds what each transaction read and wrote, and the anomalies that a single read reveals."""
 
 from __future__ import annotations
 
@@ -215,9 +215,9 @@ class _Registers(_Observer):
 
 
 class _Lists(_Observer):
-    """The observer for list-append transactions.
+    """Analyzes the reads and writes of list-append transactions.
 
-    longest: key → its longest read, as a micro-operation and its elements
+    longest: key → (micro-operation, elements) of the key's longest read
     by:      version → the transaction that appended it
     """
 
@@ -265,7 +265,7 @@ class _Lists(_Observer):
             self._read(t, j, base)
 
     def _exist(self, t: int, j: int, elements: list[int]) -> bool:
-        """Return whether the elements can have been in the list together."""
+        """Return whether the `elements` that read `j` returned are a possible state of the list."""
         first, longest = self.longest.get(self.key[j], (j, elements))
         if elements != longest[: len(elements)]:
             other = self.c.transaction_of(first)
@@ -295,7 +295,7 @@ class _Lists(_Observer):
         return True
 
     def _check_appends(self, t: int, j: int, elements: list[int]) -> None:
-        """Check that a read shows each transaction's appends in their order, starting with its first one."""
+        """Check that the elements which a read shows from each transaction are a prefix of its appends to the list."""
         rest: dict[int, Iterator[int]] = {}
         for version in elements:
             by = self.by[version]
@@ -355,7 +355,7 @@ def _within(some: Sequence[int], elements: Sequence[int]) -> bool:
 
 
 def steps(facts: Facts) -> Iterator[Step]:
-    """Yield the dependencies that follow from the reads, however the remaining versions are ordered."""
+    """Yield the dependencies that the reads imply. They hold for every possible order of the remaining versions."""
     for key, order in facts.orders.items():
         yield from (Step(a, b, WW, key) for a, b in pairwise(order))
         if order:
@@ -388,8 +388,8 @@ def _overwritten(facts: Facts, key: int, reads: Sequence[Read]) -> Iterator[Step
 def views(facts: Facts) -> Iterator[Step]:
     """Yield the dependencies between writers that a model with atomic views implies.
 
-    If a transaction saw a write of A, but read from B a key that A also wrote, then A comes before B. The target
-    INITIAL means that the transaction read the initial value, and so missed A's write.
+    Suppose a transaction reads a write of transaction A, and reads key k from transaction B. If A also wrote k, then A
+    comes before B. If B is INITIAL, the transaction read the initial value of k, and so missed A's write.
     """
     if not facts.model.includes("monotonic-atomic-view"):
         return

@@ -54,8 +54,10 @@ def judge_columns(
     limits: Limits | None = None,
     prove: bool = True,
 ) -> Outcome:
-    """Judge whether the transactions satisfy the consistency model. With `prove`, the order that shows it is
-    checked independently. Raises HistoryError if there is no such model."""
+    """Check whether the transactions satisfy the consistency model. Raises HistoryError if the model is unknown.
+
+    prove: whether a valid order of the transactions, once found, is also verified by an independent check
+    """
     model = model_of(consistency)
     limits = limits if limits is not None else Limits()
     outcome = Outcome()
@@ -120,7 +122,7 @@ class _Judge:
         )
 
     def _fits(self, bytes_a_transaction: int) -> bool:
-        """Return whether the history fits into the memory limit. If not, record that as the reason for an unknown."""
+        """Return whether the history fits into the memory limit. If not, record a reason for an unknown verdict."""
         c, limit = self.columns, self.limits.memory_bytes
         needed = c.nbytes + c.transactions * bytes_a_transaction
         if needed > limit:
@@ -173,9 +175,9 @@ class _Judge:
         return None
 
     def _is_decided_serially(self, facts: Facts, found: list[Anomaly]) -> bool:
-        """Search for a serial order without assuming which write each read saw. Return whether that decided.
+        """Search for a serial order without assuming which write each read saw. Return whether this gave a verdict.
 
-        found: the anomalies if each read saw its most likely writer, where that can be determined
+        found: the anomalies that were found by assuming that each read saw its most likely writer, if there is one
         """
         c = self.columns
         if not self.model.includes("snapshot-isolation") or min(c.plain.invoked) < 0:
@@ -214,7 +216,10 @@ class _Judge:
         self._certify(order)
 
     def _certify(self, order: list[tuple[int, bool]]) -> None:
-        """Put the order of the starts (False) and commits (True) into the evidence, unless it is too long."""
+        """Store the order of the transactions in the evidence as a certificate, unless the order is too long.
+
+        order: pairs (transaction, is_commit), where False stands for the transaction's start
+        """
         c = self.columns
         certificate: dict[str, Any] = {"verified": self.prove}
         commits = [t for t, committed in order if committed]
@@ -231,7 +236,7 @@ class _Judge:
         self.outcome.evidence["certificate"] = certificate
 
     def _versions(self, commits: list[int]) -> list[list[Any]]:
-        """Return each key with the values written to it, in order."""
+        """Return [key, values] for each key. The values are those written to the key, in the order of `commits`."""
         c = self.columns
         written: dict[int, list[Any]] = {}
         for t in commits:

@@ -19,13 +19,13 @@ _WRITES = {"list-append": "append", "rw-register": "w"}
 
 
 def to_columns(history: History, kind: Kind, initial: Any = None) -> TransactionColumns:
-    """Return the history's transactions as columns.
+    """Convert the history's transactions to TransactionColumns.
 
-    initial: what every register holds before the first write, or an object with that of some keys
+    initial: the value of every register before the first write, or a dict with the initial values of some keys
 
-    Raises HistoryError if a value is no list of such micro-operations, if an answer does not match its
-    request, or if a process runs two transactions at once. A history of completions alone is accepted;
-    nothing is then known of real time.
+    Raises HistoryError if a value is not a list of valid micro-operations, if a response does not match its request,
+    or if a process runs two transactions at once. A history that has only completions is accepted, but its real-time
+    order is then unknown.
     """
     table = _Table(kind, initial)
     positions = {id(op): position for position, op in enumerate(history.ops)}
@@ -88,7 +88,7 @@ class _Table:
     def _session(self, op: Op, *, timed_out: bool) -> int:
         """Return the number of a transaction's session.
 
-        A client that continues after an info gets a new process with the same name, but stays in the same session.
+        After an `info` completion, a client continues as a new process with the same name. It keeps its session number.
         """
         if op.process not in self._sessions:
             self._sessions[op.process] = self._interrupted.pop(str(op.process), int(op.process))
@@ -117,7 +117,7 @@ class _Table:
         self.rows["completed"].append(completion.index if completion is not None else -1)
 
     def _compare(self, invoke: Op, completion: Op) -> None:
-        """Raise HistoryError unless the answer has the micro-operations of the request."""
+        """Raise HistoryError unless the completion has the same micro-operations as the invocation."""
         asked, answered = _micro_ops(invoke, self.write), completion.value
         if len(asked) != len(answered):
             raise HistoryError(

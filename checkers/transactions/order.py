@@ -16,7 +16,7 @@ class Step(NamedTuple):
     relation: WW, WR, RW, PROCESS, REALTIME or VIEW (checkers.transactions.codes)
     key:      the key concerned, or -1
     read:     the micro-operation that read the key, or -1
-    since:    the proof of a version order that no read shows: each alternative, with the cycle that it would create
+    since:    the proof of a version order that no read shows directly, as pairs (rejected alternative, resulting cycle)
     levels:   the decisions of the search that this dependency relies on
     via:      for VIEW, the causal path from `source` to the reader; empty if the reader read directly from `source`
     """
@@ -42,7 +42,7 @@ class Cycle(NamedTuple):
     cases: tuple[tuple[Step, Cycle], ...] = ()
 
     def transactions(self) -> list[int]:
-        """Return the transactions that the cycle passes, or those of all cases."""
+        """Return the transactions on the cycle. For a proof by cases, include the transactions of every case."""
         sources = [step.source for step in self.steps]
         return sources + [t for _, cycle in self.cases for t in cycle.transactions()]
 
@@ -121,7 +121,10 @@ class Graph:
         links: Callable[[int], Iterable[tuple[int, Step | None]]],
         most: float = float("inf"),
     ) -> tuple[Step, ...] | None:
-        """Return the shortest path of up to `most` steps over these links, or None."""
+        """Return the shortest path from `a` to `b` that has at most `most` steps, or None.
+
+        links: a function that returns the outgoing links of a node
+        """
         length = {a: 0}
         came: dict[int, tuple[int, Step | None]] = {}
         queue = deque([a])

@@ -17,7 +17,7 @@ from crosswind.checkers.transactions.columns import TransactionColumns
 
 
 def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
-    """Decide whether a serial order respects real time. The decision's `order` lists transaction numbers."""
+    """Search for a serial order that respects real time. The returned Decision has it as transaction numbers."""
     lists = c.kind == "list-append"
     operations = [_operation(c, t, lists) for t, status in enumerate(c.plain.status) if status != FAIL]
     operations = [op for op in operations if op.f != "read" or not op.crashed]
@@ -35,8 +35,10 @@ def search_serial_order(c: TransactionColumns, limits: Limits) -> Decision:
 
 
 def _operation(c: TransactionColumns, t: int, lists: bool) -> Operation:
-    """Return a transaction as an operation: its argument has a key and a version for each write, and a key and None
-    for each read; its result is what the reads saw."""
+    """Convert transaction `t` to a single Operation on the whole store.
+
+    The argument has (key, version) for each write, and (key, None) for each read. The result has the values read.
+    """
     steps = [(c.plain.key[j], c.plain.version[j] if c.plain.f[j] == WRITE else None) for j in c.micro_ops(t)]
     kinds = {version is None for _, version in steps}
     f = "read" if kinds <= {True} else "write" if kinds == {False} else "txn"

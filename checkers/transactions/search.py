@@ -34,8 +34,8 @@ _READS = 20_000
 class Clash(NamedTuple):
     """A violation of the model in the current order. To avoid it, one of the `alternatives` must hold.
 
-    shown:  the forbidden cycle, unless it is just the last alternative and a path back. Each dependency comes with the
-            index of the alternative that would remove it, or -1
+    shown:  the forbidden cycle, as pairs (dependency, index of the alternative that would remove it, or -1).
+            It is empty if the cycle consists only of the last alternative and a path back to its source
     levels: the decisions of the search that the cycle relies on
     """
 
@@ -105,9 +105,9 @@ class Search:
                 graph.link(moment - 1, moment, None)
 
     def _times(self) -> list[tuple[list[int], list[int]]]:
-        """Return the moments that give the real-time order of the committed transactions.
+        """Return the points in time that define the real-time order of the committed transactions.
 
-        Each is a pair: the transactions that returned just before it, and those that were invoked just after it.
+        Each point is a pair of lists: the transactions that returned just before it, and those invoked just after it.
         """
         events = [(self.invoked[t], 1, t) for t in self.facts.committed if self.invoked[t] >= 0]
         events += [(self.returned[t], 0, t) for t in self.facts.committed if self.returned[t] != NEVER]
@@ -139,7 +139,7 @@ class Search:
         return self.invoked[t] if self.invoked[t] >= 0 else self.returned[t]
 
     def _hints(self) -> list[int]:
-        """Estimate when each graph node took effect, assuming the middle of its transaction.
+        """Estimate when each graph node took effect, as the midpoint between its transaction's invocation and return.
 
         The estimates are positions in the history, doubled so that they stay integers.
         """
@@ -193,7 +193,7 @@ class Search:
         return worst_cycles(self.graph, stuck) if stuck else []
 
     def order(self) -> list[tuple[int, bool]]:
-        """Return the committed transactions' starts (False) and commits (True) in the order found."""
+        """Return the order that was found, as pairs (transaction, is_commit). False marks a transaction's start."""
         place = self.graph.place
         events = [(place[self.start(t)], t, False) for t in self.facts.committed]
         events += [(place[self.commit(t)], t, True) for t in self.facts.committed]
@@ -259,7 +259,10 @@ class Search:
         return shorter if any(len(each.steps) < len(cycle.steps) for each in shorter) else [cycle]
 
     def _missed(self) -> Iterator[Step]:
-        """Yield an rw dependency from each read to the key's next writer, if that write is certainly the later one."""
+        """Yield an rw dependency from each reader to the next writer of the key.
+
+        A read is skipped unless that writer certainly comes after the version that was read.
+        """
         for key in self.facts.writers:
             after = dict(pairwise([INITIAL, *self.in_order(key)]))
             for read in self.facts.reads[key]:
@@ -347,9 +350,9 @@ def _levels(path: tuple[Step, ...]) -> frozenset[int]:
 
 
 def _earlier(read: Read, later: int) -> Alternatives:
-    """Return the ww dependency that orders the write of `later` before the version that `read` saw.
+    """Return the ww dependency from the transaction `later` to the writer of the version that `read` saw.
 
-    The result is a tuple, which is empty if the read saw the initial value.
+    The dependency is wrapped in a tuple. The tuple is empty if the read saw the initial value.
     """
     return () if read.writer == INITIAL else (Step(later, read.writer, WW, read.key),)
 
@@ -357,7 +360,7 @@ def _earlier(read: Read, later: int) -> Alternatives:
 def _view_clash(read: Read, later: int, path: tuple[Step, ...]) -> Clash:
     """Return the Clash for a cycle with one rw dependency, listing the ways to break the cycle.
 
-    Each alternative reverses the order of two versions. They belong to the key that was read, or to a key on `path`
+    Each alternative reverses the order of two versions of one key. This is the key that was read, or a key on `path`
     whose version order the graph does not fix yet.
     """
     alternatives = list(_earlier(read, later))

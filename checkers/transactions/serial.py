@@ -12,8 +12,10 @@ from crosswind.checkers.transactions.columns import Longs, TransactionColumns
 
 
 def serial_order(c: TransactionColumns, prove: bool) -> Longs | None:
-    """Return the committed transactions in a serial order that respects real time, or None. With `prove`, an
-    independent replay has checked it."""
+    """Return the committed transactions in a serial order that respects real time, or None if none is found.
+
+    prove: whether the order is also verified by an independent replay
+    """
     from crosswind.checkers.transactions.serial_kernels import find_serial_order, replay_lists
 
     if not c.transactions or c.invoked.min() < 0:

@@ -1,6 +1,7 @@
-"""Serial orders of list-append transactions: a fast search for one, and the independent check of one.
+"""Finds a serial order of list-append transactions quickly, and verifies such an order independently.
 
-Arrays are those of TransactionColumns. They are read through memoryviews, which give plain numbers, and faster.
+The arguments are the arrays of TransactionColumns. They are read through memoryviews, which are faster to index and
+return plain Python numbers.
 """
 
 from __future__ import annotations
@@ -30,11 +31,13 @@ def find_serial_order(  # noqa: PLR0912, PLR0915 — one loop over the transacti
     length: Array,
     full: Array,
 ) -> Array:
-    """Run the committed transactions in an order that real time and all reads allow, and return that order.
-    It ends early where no transaction can be next.
+    """Return an order of the committed transactions that is consistent with real time and with all reads.
 
-    length: (m,) the length of the list that a READ saw, or to which a WRITE appended; -1: after all reads
-    full:   (keys,) the length of the longest read
+    If at some point no transaction can come next, return the incomplete order.
+
+    length: (m,) for each micro-operation, the length of the list that it read or appended to; -1 for an append that
+            comes after all reads
+    full:   (keys,) for each key, the length of its longest read
     """
     committed, status, invoked, returned = _views(committed, status, invoked, returned)
     first, f, key, length, full = _views(first, f, key, length, full)

@@ -41,8 +41,8 @@ class Strongest(NamedTuple):
 def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits) -> Strongest:
     """Return the strongest consistency models that the history satisfies. Each is proven by a verified order.
 
-    Models that the `known` kinds of anomalies rule out are skipped. The others are checked, strongest first. They need
-    their own check because a checker stops at its first anomalies, so the history may have more.
+    `known` has the kinds of anomalies found so far. Models that forbid one of them are skipped. The other models are
+    checked, strongest first. This is necessary because a check stops at its first anomalies and may miss others.
     """
     found = {kind for kind in known if kind in ANOMALIES}
     names = [name for name in MODELS if name not in _SYNONYMS]
@@ -67,7 +67,7 @@ def _implies(one: str, other: str) -> bool:
 
 
 def common_name(anomaly: Anomaly) -> str:
-    """Return an anomaly's usual name, such as "write skew", or Adya's if it has no other."""
+    """Return an anomaly's common name, such as "write skew". If it has none, return its formal name, such as "G1c"."""
     kind = anomaly.kind
     relations = sorted(step.relation.partition(" ")[0] for step in anomaly.cycle)
     if kind == "G-nonadjacent-item" and relations == ["rw", "rw", "wr", "wr"]:

@@ -1,4 +1,4 @@
-"""The independent check of an order: it runs the transactions, and knows nothing of graphs or anomalies."""
+"""Verifies an order of transactions by replaying it, independently of the dependency graph and the anomaly search."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ def verify(
 ) -> None:
     """Raise WrongOrderError unless the order shows that the history satisfies the model.
 
-    order:     each transaction's start (False) and commit (True). Under models weaker than snapshot isolation
-               only the order of the commits counts: it is that of the versions of every key
-    writer_of: micro-operation → the transaction whose write of a register it read
+    order:     pairs (transaction, is_commit), where False stands for the transaction's start. Under models weaker than
+               snapshot isolation, only the order of the commits matters. It defines the version order of every key
+    writer_of: maps each register read (a micro-operation) to the transaction that wrote the value
     """
     acknowledged = {t for t in range(c.transactions) if c.plain.status[t] == OK}
     commits = [t for t, committed in order if committed]
@@ -39,7 +39,7 @@ def verify(
 
 
 def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, bool]]) -> None:
-    """Check that the order respects the order of each process, and also real time if `time` is REALTIME.
+    """Check that `order` keeps each process' transactions in sequence. If `time` is REALTIME, also check real time.
 
     If A returned before B was invoked, A must commit before B starts.
     """
@@ -57,8 +57,10 @@ def _check_time(c: TransactionColumns, time: int, order: Sequence[tuple[int, boo
 
 
 def _run(c: TransactionColumns, order: Sequence[tuple[int, bool]], *, alone: bool) -> None:
-    """Run the transactions, each on what was committed when it started. With `alone`, each commits before
-    another starts."""
+    """Replay the transactions in `order`. Each transaction reads the data that was committed when it started.
+
+    alone: whether each transaction must commit before the next one starts
+    """
     written: dict[int, list[int]] = defaultdict(list)
     # Each commit that wrote a key: its number, and how much was written by then.
     commits: dict[int, list[tuple[int, int]]] = defaultdict(lambda: [(0, 0)])
@@ -101,7 +103,7 @@ def _check_read(c: TransactionColumns, j: int, written: Sequence[int]) -> None:
 
 
 class _Read(NamedTuple):
-    """A read of what others wrote: the micro-operation, its key, and how many writers of the key it saw."""
+    """A read of data that other transactions wrote. `seen` is the number of the key's writers visible to the read."""
 
     op: int
     key: int
@@ -109,7 +111,7 @@ class _Read(NamedTuple):
 
 
 class _Versions:
-    """Checks an order of versions against Adya's definitions, and those of atomic views."""
+    """Checks a version order against Adya's isolation levels, and against the models that require atomic views."""
 
     def __init__(
         self, c: TransactionColumns, model: Model, commits: Sequence[int], writer_of: Mapping[int, int]
