@@ -49,7 +49,7 @@ def call(function: Callable[[], T]) -> T:
 
 
 def execute(program: Sequence[str], env: Mapping[str, str], **how: Any) -> int:
-    """Run a program among new hosts, and return its exit code. After Ctrl-C it has time to save its run."""
+    """Run a program in new network namespaces, and return its exit code. On Ctrl-C, give it time to save its run."""
     with subprocess.Popen(
         command(program), env=python_env(env), stdin=subprocess.DEVNULL, start_new_session=True, **how
     ) as process:
@@ -79,7 +79,7 @@ def _file_of(module: object) -> str | None:
 
 
 class _ByFile:
-    """Finds the modules that the calling process has loaded by their paths."""
+    """An import finder for the modules that the parent process loaded from file paths."""
 
     def __init__(self, files: Mapping[str, str]) -> None:
         self._files = files

@@ -13,9 +13,9 @@ from crosswind.nemesis.nemesis import Facts
 
 
 class Cluster(nemesis.Cluster, Protocol):
-    """The running nodes of a system. Its `capabilities` name the protocols of nemesis/nemesis.py that it has, too.
+    """The running nodes of a system. `capabilities` lists the protocols from nemesis/nemesis.py that it implements.
 
-    starts: {node: how often it was started}. exits: the processes that ended unasked
+    starts: {node: number of starts}. exits: the processes that exited unexpectedly
     """
 
     @property
@@ -31,15 +31,15 @@ class Cluster(nemesis.Cluster, Protocol):
         """Return at least "node", "boot", "role" and "term" of each node that answers."""
 
     async def worker_states(self) -> Facts | None:
-        """Return what the leader says of its workers, if the system tells."""
+        """Return the state of the workers as reported by the leader, or None if the system does not report it."""
 
 
 class Client(Protocol):
-    """One logical client, besides the methods that workloads call.
+    """One logical client. The methods that workloads call are not declared here.
 
-    node, index: the node that was asked last, and the log index that the operation took; None: not known
+    node, index: the node that got the last request, and the log index of the operation; None if unknown
     uncertain:   exceptions after which the outcome of an operation is unknown
-    ask_twice:   send each command again once it is answered, if the system can tell that it is the same
+    ask_twice:   resend each command after its reply, if the system can detect duplicate commands
     """
 
     index: int | None
@@ -54,15 +54,15 @@ class Client(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Slot:
-    """A place for one client process at a time, which decides the client's site and its behaviour.
+    """The site and the behaviour of a client. One client process at a time uses each slot.
 
-    Slots are assigned to the sites in turn. Every second slot retries. Of every four, two may use any node and two
-    are pinned to their site's node. So twelve slots cover every behaviour at every site.
-    Pinned slots that do not retry only read: a write to an isolated leader hangs, so its client would not see what
-    goes wrong there.
+    Slots are assigned to sites round-robin. Every second slot retries. Of every four slots, two may use any node, and
+    two are pinned to their site's node. So twelve slots cover every behaviour at every site.
+    A pinned slot without retries only reads. A write to an isolated leader would hang, and the client would then miss
+    what goes wrong on that node.
 
-    role: the role of the nodes that its client talks to; "": the system's usual nodes
-    extra_s: how much longer than usual its client waits for an answer
+    role: the role of the nodes that the client connects to; "" means the system's default nodes
+    extra_s: the seconds added to the client's usual timeout
     """
 
     number: int
@@ -81,10 +81,10 @@ class Slot:
 
 
 class Clients(Protocol):
-    """Makes the clients of one cluster.
+    """Creates the clients of one cluster.
 
-    has_sessions: whether a late command has no effect once its client's next one was applied
-    blocking:     whether their calls block a thread
+    has_sessions: whether the system ignores a delayed command after it has applied a newer one from the same client
+    blocking:     whether the clients' calls block a thread
     """
 
     has_sessions: bool
@@ -95,10 +95,10 @@ class Clients(Protocol):
         return nullcontext()
 
     def cpu_s(self) -> float:
-        """Return the mean CPU time of the other processes in which the clients run, if they do."""
+        """Return the mean CPU time of the separate client processes, or 0 if the clients run in this process."""
         return 0.0
 
     def sites(self, role: str) -> Mapping[str, str | None]:
-        """Return {a place for clients: the node of this role that is nearest to it}."""
+        """Return {client site: nearest node}, considering only nodes of the given role."""
 
     def make(self, slot: Slot, process: int) -> Client: ...

@@ -19,7 +19,7 @@ from crosswind.system.interface import Fail
 
 @dataclass(slots=True)
 class Answer:
-    """Holds what an operation returned. Assign it to `value`, which is the argument until then."""
+    """Holds the result of an operation. Assign the result to `value`, which starts as the operation's argument."""
 
     value: Any
 

@@ -76,7 +76,7 @@ class Result:
 
 
 class UnsavedViolationError(RecordError, AssertionError):
-    """A verdict of no whose evidence cannot be saved. The message has both. run: as it was judged"""
+    """Raised if a run found a violation, but could not be saved. The message reports both. run: the judged run"""
 
     run: Run
 
@@ -112,7 +112,7 @@ def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda p
 
 
 def only_time_undecided(verdicts: Sequence[Verdict]) -> bool:
-    """Return whether a slow host is all that kept a run from its verdict."""
+    """Return whether the run would have passed, except for verdicts that are unknown because the host was too slow."""
     doubtful = [v for v in verdicts if v.valid is not Validity.YES]
     return bool(doubtful) and all(
         v.valid is Validity.UNKNOWN and v.evidence.get("host_too_slow") for v in doubtful
@@ -152,7 +152,7 @@ def _once(
 def run_and_report(
     plan: Plan, runs: Path, show: Callable[[Progress], None], schedule: Sequence[Step] | None, tuning: object
 ) -> Result:
-    """Carry a plan out in this process, save the evidence, judge it and report."""
+    """Run a plan in this process, save and judge the run, and write its report."""
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
     run = _Run(plan, directory, show, schedule)
@@ -174,7 +174,10 @@ def run_and_report(
 
 
 def _drive(trial: Trial, logs: Path, tuning: Any) -> BaseException | None:
-    """Carry a trial out, and return what ended it early. tuning: what the simulator needs to repeat a run, or None"""
+    """Run a trial, and return the exception that ended it early, or None.
+
+    tuning: the simulator's settings for repeating an earlier run, or None
+    """
     try:
         if trial.clock.virtual:
             from crosswind.harness.simulation import simulate
@@ -278,7 +281,7 @@ def _status(crash: BaseException | None) -> str:
 
 
 def cluster_of(plan: Plan, scratch: Path) -> Any:
-    """Make the plan's cluster, which is not simulated. scratch: an empty directory for it alone"""
+    """Create the plan's cluster of real processes. scratch: an empty directory that only this cluster uses"""
     if plan.network == HOSTS and not has_own_host():  # the caller could not reach hosts
         plan = replace(plan, network=PROXIES)
     return system_under_test(plan).cluster(plan, scratch)
@@ -341,7 +344,7 @@ class _Run:
         self.directory.write_run(self._meta(_status(crash)))
 
     def publish(self, judged: Run, runs: Path) -> None:
-        """List the run as the latest. If a part of it could not be saved, raise that error."""
+        """Mark the run as the latest, and update the index of runs. Raise an error if the run was not fully saved."""
         __tracebackhide__ = True
         with self.saving():
             self.directory.mark_latest()

@@ -1,4 +1,4 @@
-"""One run in the simulator: the same trial, on virtual time, watched from inside."""
+"""Runs a `Trial` in the simulator, which uses virtual time and can check the nodes' internal state."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class EndlessError(Exception):
 
 
 def schedule_of(plan: Plan) -> Schedule:
-    """Return the plan's faults: those of its file, or drawn as its cluster will. Raises ScheduleError."""
+    """Return the plan's fault schedule, read from its file or else generated from its seed. Raises ScheduleError."""
     if plan.schedule is not None:
         return plan.steps
     workers = sites.WORKERS if _strikes_workers(plan) else ()
@@ -46,9 +46,9 @@ def schedule_of(plan: Plan) -> Schedule:
 
 
 def tuning(plan: Plan, schedule: Sequence[Step] | None = None, *, inside: bool = True) -> Tuning:
-    """Return the plan's tuning: drawn from the seed for a swarm, else like real clusters.
+    """Return the simulator's settings for a plan: random with the nemesis `swarm`, else the same as in real clusters.
 
-    schedule: the faults; None: those that the plan draws
+    schedule: the run's faults. If None, the plan's schedule is used
     """
     if "swarm" not in plan.nemeses:
         return Tuning(Knobs(), inside=inside)
@@ -78,7 +78,7 @@ def cluster_of(plan: Plan, clock: VirtualClock, tuned: Tuning, *, keeps_events: 
 
 
 def simulate(trial: Trial, logs: Path, tuned: Tuning | None) -> None:
-    """Run a trial that will be saved, in a cluster of its own. tuned: None: as its plan says"""
+    """Run a trial in a new simulated cluster, and keep its logs. tuned: the settings; None uses those of the plan"""
     tuned = tuned or tuning(trial.plan)
     cluster = cluster_of(trial.plan, cast(VirtualClock, trial.clock), tuned, keeps_events=True)
     try:

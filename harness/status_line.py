@@ -12,7 +12,10 @@ _AFTER_CURSOR = "\x1b7\x1b[?7l\x1b[K{}\x1b[?7h\x1b8"
 
 
 class StatusLine:
-    """A line that each text replaces. after_cursor: keep what the line has already, such as the name of a test"""
+    """A terminal line that is overwritten on each update.
+
+    after_cursor: keep the text that is already on the line, such as the name of a test
+    """
 
     def __init__(self, stream: TextIO, *, is_on: bool, after_cursor: bool = False) -> None:
         self._stream, self._is_on, self._after_cursor = stream, is_on, after_cursor
@@ -20,7 +23,7 @@ class StatusLine:
 
     @property
     def width(self) -> int:
-        """Return how many characters fit. While pytest captures the output, only its own stream knows that."""
+        """Return how many characters fit on the line. Ask the line's own stream, since pytest may capture stdout."""
         try:
             columns = os.get_terminal_size(self._stream.fileno()).columns
         except (OSError, ValueError):

@@ -1,4 +1,4 @@
-"""The phases of one run, whatever the cluster: load and faults, heal, recovery, final reads."""
+"""The phases of a run on any kind of cluster: load with faults, healing, recovery and final reads."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ C = TypeVar("C", bound=Cluster)
 
 
 class Phases(Protocol):
-    """What one run of a system does around its load and its faults. The facts are those that checkers need."""
+    """The system-specific actions before, during and after a run's load. They return the facts that checkers need."""
 
     async def begin(self) -> None:
         """Wait until the system is ready for the load."""
@@ -51,7 +51,7 @@ class Phases(Protocol):
         """Do what an operator does when a fault has begun or ended."""
 
     async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
-        """Return how the faults have left the system. began_ns: when the healing began"""
+        """Return facts about the system's state after all faults were healed. began_ns: when the healing began"""
 
     async def catch_up(self) -> RunFacts:
         """Let all nodes of a recovered system catch up."""
@@ -119,9 +119,9 @@ class Progress:
 
 
 class Trial:
-    """One run in progress. It keeps everything that it finds on the way, so that a crash loses nothing.
+    """One run in progress. It stores each result as soon as it is known, so that a crash loses nothing.
 
-    schedule: the faults; None: those of the plan's file, or drawn
+    schedule: the faults to inject. If None, they are read from the plan's schedule file, or generated at random
     """
 
     def __init__(
@@ -214,7 +214,8 @@ class Trial:
     def _must_fail_over(self, word: str, cluster: Cluster) -> bool:
         """Return whether a nemesis must hit the leader first.
 
-        In the simulator it never must: there a seed always names the same run, and a sweep tries thousands of seeds.
+        This is never required in the simulator. There, a seed must always give the same run, and a sweep tries
+        thousands of seeds anyway.
         """
         aim = self._aimed[word].aim
         aimed = aimed_at(cluster, aim) if aim else cluster.nodes
@@ -336,7 +337,7 @@ class Trial:
 
     @contextlib.asynccontextmanager
     async def _until_stopped(self, faults: asyncio.Task[None]) -> AsyncIterator[None]:
-        """Leave the block and cancel the faults after `stop`, but never in the middle of an inject or a heal."""
+        """Abort the `with` block and cancel the faults once `stop` is called. Let a running inject or heal finish."""
 
         async def watch() -> None:
             while self._stop_reason is None or self.recorder.acting:
@@ -360,7 +361,7 @@ class Trial:
     def _recovery_deadline_s(self) -> float:
         """Return how long the system may take to recover. In the simulator the deadline is longer.
 
-        A swarm's election timeouts may be so close that votes split for a while, and virtual time costs nothing.
+        Randomized election timeouts may be so similar that split votes repeat, and virtual time costs nothing.
         """
         if self.clock.virtual:
             return 3 * RECOVERY_DEADLINE_S

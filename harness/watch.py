@@ -1,5 +1,7 @@
-"""Watches a run from outside: what the nodes answer to Status, what the leader says of the workers, and
-how late the harness' own event loop is."""
+"""Monitors a run from outside the nodes.
+
+It records the nodes' replies to Status, the leader's reports on the workers, and the lag of the harness' event loop.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +47,7 @@ class Watch:
 
     @property
     def leader(self) -> tuple[str, int] | None:
-        """Return (node, term) of the node with the highest term whose latest status says that it leads, or None."""
+        """Return (node, term) of the leader, or None. If several nodes claim to lead, choose the highest term."""
         leaders = [s for s in self.status.values() if s["role"] == "leader"]
         best = max(leaders, key=lambda s: s["term"], default=None)
         return (best["node"], best["term"]) if best is not None else None

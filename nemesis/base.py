@@ -26,9 +26,9 @@ from crosswind.nemesis.nemesis import Choices, Evidence, Setting, Step
 class BaseNemesis:
     """The base class that gives a nemesis its defaults. A subclass adds `name`, `does`, `inject`, and `undo` or `heal`.
 
-    aimable: whether its choice of nodes follows Step.aim, so that users may write "kill:api"
-    weights: {target: how often `plan` draws it}. Unless the class sets `targets`, it has no other targets
-    lengths, gap_s, shortest_s: the timing of the bursts that `plan` draws
+    aimable: whether Step.aim can limit the fault to a role or node, so that users may write "kill:api"
+    weights: {target: its relative probability in `plan`}. `targets` defaults to the keys of this mapping
+    lengths, gap_s, shortest_s: the timing of the bursts of faults that `plan` generates
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Puts the trials that are most likely to fail, and cost least, first. It never removes one."""
+"""Sorts trials so that the cheapest and most likely to fail come first. No trial is removed."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ class _Kind(IntEnum):
 
 
 def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Collection[Name]) -> list[Point]:
-    """Return the points in the order in which to try them. seen: the messages of runs without faults
+    """Return the fault points in the order in which to try them. seen: the messages of runs without faults
 
-    Each name gets one trial before any gets a second. Points of the first run come last, since each needs a cluster.
+    Each distinct request gets one trial before any request gets a second trial.
+    Points in a cluster's first run come last, since each of them needs a fresh cluster.
     """
     kinds = _kinds([*seen], timers)
 
@@ -49,7 +50,7 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
 
 
 def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kind]:
-    """Return {exchange name: its kind}. If a name has several kinds, a write beats a read, which beats an idle call."""
+    """Return the kind of each exchange name. If a name has several kinds, prefer write, then read, then idle."""
     # Only the reply tells whether an exchange has changed nothing.
     harmless = {it.exchange for it in seen if it.harmless}
     polls = {name_of(it) for it in seen if it.is_repeat}

@@ -1,4 +1,4 @@
-"""Shows an exploration's progress: a line for each trial, and a changing line while pytest captures those."""
+"""Shows an exploration's progress: one line per trial, and a live status line while pytest captures the output."""
 
 from __future__ import annotations
 

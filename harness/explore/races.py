@@ -1,4 +1,7 @@
-"""Tries the orders of a scenario's concurrent requests, and faults within them, until one fails twice."""
+"""Searches for races: runs a scenario's concurrent requests in different orders, with and without faults.
+
+The search ends when a trial fails twice.
+"""
 
 from __future__ import annotations
 
@@ -57,10 +60,10 @@ _LIFTED = "after `crash` or `restart` the actors run freely, so no orders of tha
 
 
 class OrderedScenario(Scenario):
-    """A scenario whose runs follow `order`, or with None run freely. Raises PlanError.
+    """A scenario whose requests run in the sequence `order`, or in any sequence if that is None. Raises PlanError.
 
-    trial: the value of CROSSWIND_TRIAL. single: the order and the fault that it names
-    traces: those of its runs, until the caller clears them
+    trial: the value of CROSSWIND_TRIAL. single: the order and the fault that CROSSWIND_TRIAL names
+    traces: the traces of the scenario's runs, kept until the caller clears the list
     """
 
     def __init__(self, function: Callable[..., object], timeout_s: float, trial: str = "") -> None:
@@ -107,7 +110,7 @@ def _single_trial(text: str) -> tuple[str, Point | None] | None:
 
 
 class RaceExplorer:
-    """A search that tries the orders of up to one switch, then the faults within them, then the other orders."""
+    """A search for races. It tries orders with at most one context switch, then adds faults, then tries the rest."""
 
     _ends_at_failure = True
 
@@ -177,7 +180,7 @@ class RaceExplorer:
                 raise error from None
 
     def _try_faults(self, orders: Orders) -> None:
-        """Try each fault at each exchange of each order that has passed, and then the orders of each recovery."""
+        """Try each fault at each exchange of the orders that passed. Then try different orders during each recovery."""
         account, planned = self._result.account, []
         for passed in (
             it for it in self._result.having(Outcome.OK) if not {AT_ONCE, TO_ITS_END} & {*it.order}
@@ -276,8 +279,9 @@ class RaceExplorer:
         brief: bool = True,
         samples: int = SAMPLES,
     ) -> tuple[Trial, Trace]:
-        """Repeat an order until it fails, or a run follows it without extra steps from timers. Return the last run.
+        """Run the scenario in the given order, and return the trial and the trace of the last attempt.
 
+        Retry if the run passed, but deviated from the order or had extra steps from background timers.
         samples: how often to run the order if it releases steps at the same time
         """
         for _ in range(samples if AT_ONCE in order else ATTEMPTS):
@@ -290,7 +294,7 @@ class RaceExplorer:
         return trial, trace
 
     def _run(self, order: str, point: Point | None = None, *, brief: bool = True) -> tuple[Trial, Trace]:
-        """Run the scenario in an order that begins with these turns. brief: keep no messages if it passes"""
+        """Run the scenario once, starting with the steps in `order`. brief: discard the messages if the run passes"""
         self._progress.doing(Trial(point, order=order).name)
         scenario = self._scenario
         scenario.order = self._warm_up
@@ -347,7 +351,7 @@ class RaceExplorer:
 
 
 def _was_held_too_long(trace: Trace) -> bool:
-    """Tell whether a polling loop had to be cut off, or lasted until another actor's held request timed out."""
+    """Return whether a polling loop was interrupted, or ran so long that another actor's held request timed out."""
     has_given_up = any(GAVE_UP in it for it in trace.doubts)
     return any(it.is_endless or (it.polls and has_given_up) for it in trace.choices)
 

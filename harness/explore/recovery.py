@@ -1,4 +1,4 @@
-"""Compares runs with those without faults: which exchanges a recovery adds, and which a fault has ended."""
+"""Compares runs with and without a fault, to find the exchanges that recovery adds or that the fault stops."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def calls_in(messages: Iterable[Message]) -> set[Call]:
 
 
 def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
-    """Yield the messages that follow a run's fault, each with its number since the fault.
+    """Yield (message, n) for each message after a run's fault. n counts the messages with that name since the fault.
 
-    An error that `error-reply` has given is left out: it is ours, and no message of the system.
+    Errors injected by `error-reply` are skipped, since they come from Crosswind and not from the system.
     """
     injected = {it.exchange for it in run if it.fault == "error-reply"}
     struck = next((index for index, message in enumerate(run) if message.fault), len(run))
@@ -44,10 +44,11 @@ def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
 def added_by_recovery(
     usual: Sequence[Sequence[Message]], run: Sequence[Message]
 ) -> Iterator[tuple[Message, int]]:
-    """Yield the messages after a run's fault that the usual runs do not have, each with its number since the fault.
+    """Yield the messages that recovery from a fault added to `run`, numbered as in `after_the_fault`.
 
-    These have a new name, or are retries: their request came more often than it does in every usual run.
-    A message that equals one of an earlier attempt that failed is marked as a repeat.
+    A message counts as added if its name occurs in none of the `usual` runs, or if it is a retry.
+    A retry is a request that occurs more often in `run` than in every usual run.
+    A message is marked as a repeat if it equals a message of an earlier, failed attempt.
     """
     counts = [Counter(map(name_of, each)) for each in usual]
     extra = Counter(map(name_of, run)) - counts[0]

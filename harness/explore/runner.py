@@ -44,12 +44,12 @@ class FailsWithoutFault(Exception):
 
 
 class Runner:
-    """Keeps one cluster until a run on it fails, and starts the next when it is needed.
+    """Runs a scenario. A cluster is reused until a run on it fails, and a new cluster is started on demand.
 
-    faulted:   the messages of the last run with a fault, and of the recovery from it
-    next_run:  those of the run after it. runs: how often the scenario has run
+    faulted:   the messages of the last run with a fault, including the recovery
+    next_run:  the messages of the following run. runs: how often the scenario has run
     was_hit:   whether a fault has hit the current cluster
-    strangers: (role, address) of the calls to servers that are no role
+    strangers: (calling role, address) for each call to a server that is not one of the system's roles
     """
 
     def __init__(
@@ -98,7 +98,7 @@ class Runner:
         self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
 
     def _secrets(self) -> Secrets:
-        """Return the system's secrets. Those of a Compose file are known only after its cluster has started."""
+        """Return the system's secrets. Secrets in a Compose file are known only after the cluster has started."""
         return known() if self.is_in_containers else Secrets(self._app.system)
 
     def close(self) -> None:
@@ -119,7 +119,7 @@ class Runner:
 
     @property
     def knowledge(self) -> Knowledge:
-        """Return what the runs without faults have shown, which a runner in another process needs for trials."""
+        """Return the data learned from runs without faults. A runner in another process needs this data for trials."""
         return {**self._labels}, self._late, self._ever_late, self.recover_s
 
     @knowledge.setter
@@ -150,16 +150,16 @@ class Runner:
         return self._watch_s + PATIENCE_S
 
     def immortal(self) -> set[str]:
-        """Return the ends of links that `crash` and `restart` cannot kill."""
+        """Return the names that `crash` and `restart` cannot kill: the test's client and the external servers."""
         return {CLIENT, *self._app.external}
 
     def unseen(self) -> list[str]:
-        """Return sentences on traffic that the runs so far have missed."""
+        """Return warnings about traffic that was not recorded in the runs so far."""
         too_many = ["a run had more exchanges than the log holds; explore a smaller scenario"]
         return [*self._app.bypasses(), *too_many * self._traffic.overflowed]
 
     def survey(self) -> list[Trial]:
-        """Run the scenario twice, since timers add exchanges to one run that the next does not have."""
+        """Run the scenario twice without faults. Two runs are needed, since timers may add exchanges to only one."""
         self._late = set()
         runs = [self._watch(), self._watch()]
         self._look_for_strangers(closely=False)
@@ -201,7 +201,7 @@ class Runner:
         return trial
 
     def lasting(self, calls: Collection[Call]) -> set[Call]:
-        """Return the given calls that a fresh cluster still makes after its first run. Raises FailsWithoutFault."""
+        """Return the subset of `calls` that a fresh cluster makes after its first run. Raises FailsWithoutFault."""
         self.start()
         missing: Collection[Call] = calls
         with self._recording(Trial(None)) as trial:
@@ -211,9 +211,9 @@ class Runner:
         return {*calls} - {*missing}
 
     def trial(self, point: Point, *, run_again: bool = False, expected: Collection[Call] = ()) -> Trial:
-        """Run the scenario with a fault, twice if it hits nothing.
+        """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
-        run_again: also check the run after it. expected: the calls that must occur again afterwards
+        run_again: also check the next run, which has no fault. expected: the calls that must recur after the fault
         """
         if not point.first_run:
             self.ensure_cluster()
@@ -348,7 +348,7 @@ class Runner:
             )
 
     def _await_calls(self, calls: Collection[Call], within_s: float) -> list[Call]:
-        """Run the scenario now and then, until each call has occurred. Return those that have not in time."""
+        """Run the scenario periodically until all `calls` have occurred. Return the calls still missing at timeout."""
         missing, run_s, until_s = {*calls}, time.monotonic() + self._watch_s, time.monotonic() + within_s
         while missing and time.monotonic() < until_s:
             if time.monotonic() >= run_s:
@@ -359,7 +359,7 @@ class Runner:
         return sorted(missing)
 
     def _await_poll(self, point: Point) -> None:
-        """Wait for two polls of an idle caller before the scenario begins. Later polls are numbered after these."""
+        """Wait until an idle caller has polled twice. The scenario's polls are then numbered after these two."""
         name, until_s = (point.source, point.target, *point.message), time.monotonic() + self.patience_s
         self._traffic.read()  # these may have come before the fault was set
         polls = 0
@@ -377,9 +377,9 @@ class Runner:
             self._traffic.read()
 
     def _await_stragglers(self, point: Point) -> None:
-        """Wait until the last run can send no more of the exchanges that the point aims at.
+        """Wait until the previous run can no longer send an exchange that matches `point`.
 
-        Otherwise a late exchange of the last run could trigger the fault that is meant for the next run.
+        Otherwise a late exchange of the previous run could trigger the fault that is meant for the next run.
         """
         name = (point.source, point.target, *point.message)
         if name in self._late:
@@ -431,9 +431,9 @@ class Runner:
 
 
 def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:
-    """Yield run numbers until `seconds` have passed and there were `at_least` runs.
+    """Yield run numbers until `seconds` have passed and at least `at_least` numbers were yielded.
 
-    An awaited exchange may come after some number of runs, or after some time.
+    Both limits are needed, since an exchange may occur only after a number of runs, or only after some time.
     """
     until_s = time.monotonic() + seconds
     return itertools.takewhile(lambda it: it < at_least or time.monotonic() < until_s, itertools.count())

@@ -42,7 +42,7 @@ class Stuck(BaseException):
 
 
 class Scenario:
-    """A user's scenario function. A plain one runs in the caller's thread; all runs of an async one share a loop."""
+    """A user's scenario function. Sync functions run in the caller's thread. Async runs all share one event loop."""
 
     def __init__(
         self, function: Callable[..., object], timeout_s: float, check: Callable[..., object] | None = None
@@ -92,7 +92,10 @@ class Scenario:
 
     @contextlib.contextmanager
     def _limit(self, unblock: Callable[[], object]) -> Iterator[None]:
-        """Interrupt by a signal, which only the main thread can get. SIGALRM is left to pytest-timeout."""
+        """Enforce the scenario's time limit on a `with` block: at the limit, call `unblock` and raise Stuck.
+
+        Only the main thread can be interrupted, since that takes a signal. SIGALRM is left free for pytest-timeout.
+        """
         thread, running, expired = threading.current_thread(), True, threading.Event()
         is_main = thread is threading.main_thread()
 

@@ -10,7 +10,7 @@ from types import FrameType
 
 
 def spell(caller: FrameType, **arguments: object) -> dict[str, str]:
-    """Return an expression for each of the first arguments of the call that this frame is making."""
+    """Return {argument name: source text}, showing how the code in frame `caller` wrote the given arguments."""
     written: dict[str | None, ast.expr] = {}
     if call := _call(caller):
         plain = takewhile(lambda it: not isinstance(it, ast.Starred), call.args)

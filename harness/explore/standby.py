@@ -1,7 +1,7 @@
 """Starts the proxies and the databases of the next cluster while the current one is in use.
 
-None of the user's code runs early. Programs and `prepare` start when the cluster is needed, so they cannot disturb
-the current cluster, and a first run sees them as young as on any other cluster.
+None of the user's code runs early. Programs and `prepare` start only when the cluster is needed, so they cannot
+disturb the current cluster. They are also freshly started at the first run, just as on any other cluster.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class Standby:
 
     @contextlib.contextmanager
     def cluster(self) -> Iterator[App]:
-        """Run a fresh cluster for the time of the block."""
+        """Start a fresh cluster, yield it, and stop it when the `with` block ends."""
         self._kept.enter_context(holders.keeping())  # only now, since jobs fork before their first cluster
         app, self._next = self._next or self._new_app(), None
         with app:
@@ -48,7 +48,7 @@ class Standby:
 
 
 def early_roles(given: object, system: object) -> list[str]:
-    """Return the roles at the start of the system's list that can safely start while the previous cluster runs.
+    """Return the first few roles of the system that can safely start while the previous cluster still runs.
 
     given: the argument of `start` from which `system` was made
     """

@@ -21,7 +21,7 @@ class Stopped(KeyboardInterrupt):
 
 
 class Limits:
-    """The limits of one search, whose time counts from now."""
+    """The conditions that stop a search early. The time limit starts when this object is created."""
 
     def __init__(self, fail_fast: bool, time_limit_s: float | None) -> None:
         self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
@@ -72,7 +72,7 @@ class Limits:
 
 
 def note_stop(result: Exploration, reason: str) -> None:
-    """Enter in the account why the search has ended, and what it has left."""
+    """Record in the result why the search stopped, and which cases it did not try."""
     result.stopped = reason
     for it in [it for it in result.account if it.reason == NOT_REACHED]:
         result.account.leave_out(it.unit, it.case, reason, it.effect)

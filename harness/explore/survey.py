@@ -1,4 +1,4 @@
-"""The runs without faults with which an exploration begins, and the traffic that it cannot see."""
+"""Makes the initial fault-free runs of an exploration, and records which traffic the exploration cannot see."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ _Kind = tuple[str, ...]
 
 
 class Timers:
-    """The steps seen so far. A kind of step is usual once two runs of one order have had it."""
+    """Detects steps caused by background timers. A step is regular once it occurs in two runs of the same order."""
 
     def __init__(self) -> None:
         self._usual: set[_Kind] = set()
@@ -26,9 +26,10 @@ class Timers:
         self._touched: dict[tuple[str, int], bool] = {}
 
     def has_disturbed(self, order: str, trace: Trace) -> bool:
-        """Record a run, and tell whether a timer may have disturbed it.
+        """Record a run, and return whether a background timer may have disturbed it.
 
-        That is so if it had a background step or a scheduling guess that two runs of one order have not yet shared.
+        A run counts as disturbed if it has a background step or a scheduling guess that is not yet known to be regular.
+        To be regular, a step or guess must occur in two consecutive runs of the same order.
         """
         kinds: set[_Kind] = {(it,) for it in trace.doubts}
         for choice in trace.choices:

@@ -11,10 +11,10 @@ from crosswind.reports.exploration.result import Message
 
 
 class Traffic:
-    """The exchanges of one cluster, by role and without secrets.
+    """The exchanges of one cluster, with nodes named by role and with secrets hidden.
 
-    messages: those of the current run, as far as they were read. overflowed: whether the log has dropped some unread
-    labels:   the real label behind each one that is shown, which differs if it holds a secret. It is filled here
+    messages: the current run's messages that were read so far. overflowed: whether the log dropped unread exchanges
+    labels:   {displayed label: real label}, filled in by this class. The two differ if a label contains a secret
     """
 
     def __init__(self, app: App, hide: Callable[[str], str], labels: dict[str, str]) -> None:
@@ -25,7 +25,7 @@ class Traffic:
         self.begin()
 
     def begin(self) -> None:
-        """Begin a new run, without the exchanges so far."""
+        """Begin a new run, and discard all earlier exchanges."""
         if earlier := self._app.exchanges(self._cursor):
             self._cursor = earlier[-1].index + 1
         self.messages: list[Message] = []

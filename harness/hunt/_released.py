@@ -1,4 +1,4 @@
-"""The constants that the chooser of earlier releases offered. No hunt reads them any more."""
+"""Constants that `choice.py` exported in earlier releases. They are kept for compatibility, and no hunt uses them."""
 
 INCLUDED, WITHOUT_PEERS, NO_EFFECT = 20.0, 0.3, 0.3
 BROAD_PER_DEEP, UNTRIED, ASKED = 2, 100, 1000

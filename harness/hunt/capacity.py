@@ -27,7 +27,7 @@ BACK_OFF_S = 6.0
 
 
 class Capacity:
-    """The room for clusters on one machine. most: how many may run at a time, whatever the readings say"""
+    """Decides how many clusters can run on this machine. most: the upper limit, even if the machine is idle"""
 
     def __init__(self, most: int, read: Callable[[], Reading] = read_machine) -> None:
         self._read = read

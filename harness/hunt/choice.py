@@ -1,9 +1,10 @@
-"""Chooses a hunt's next run: breadth first, then depth.
+"""Chooses a hunt's next run: breadth first, then depth. There are three types of run:
 
-A broad run gives many kinds of fault a turn each, under several workloads (Groce et al., Swarm Testing, 2012). A run of
-pairs does so for the least tried pairs of faults (pair_choice.py). A deep run stays with one fault: at one crash point
-after another, again and again, or for longer than usual.
-Each fault and workload has a weight, which is divided by the number of its tries. The weights hold for all systems.
+- A broad run injects many kinds of fault in turn, under several workloads (Groce et al., Swarm Testing, 2012).
+- A run of pairs does the same with the least tried pairs of faults (pair_choice.py).
+- A deep run injects only one kind of fault: at successive crash points, repeatedly, or for longer than usual.
+
+Each fault and workload has a weight, which is divided by how often it was tried. All systems use the same weights.
 """
 
 from __future__ import annotations
@@ -284,7 +285,7 @@ class Chooser:
         return ["pairs", "broad", "deep"] if is_free and begun["pairs"] < most else ["broad", "deep"]
 
     def _is_last_call(self, possible: Sequence[tuple[str, int]], most_s: float) -> bool:
-        """Return whether the hunt can still reach every kind of fault, but only if broad runs get all of its time."""
+        """Return whether time is so short that trying every kind of fault is possible only with broad runs alone."""
         due = {fault: nodes for fault, nodes in reversed(self._mixable(possible)) if self._is_due(fault)}
         needed_s = sum(self._cost_s(*it) for it in due.items() if it[0] not in self._halves)
         left_s = most_s * (1 + len(self._running))
@@ -307,7 +308,7 @@ class Chooser:
         return lasting or ([] if any(fault in mixable for fault, _ in owed) else owed)
 
     def _mixable(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
-        """Return the (fault, nodes) that may share a run with other faults."""
+        """Return the (fault, node count) entries of `possible` whose fault may share a run with other faults."""
         mixable = [it for it in possible if it[0] != NO_FAULT and self._harms[it[0]] not in self._masking]
         kinds = Counter(nodes for _, nodes in mixable)
         return [it for it in mixable if kinds[it[1]] > 1]
@@ -523,7 +524,7 @@ class Chooser:
     def _is_due(self, word: str) -> bool:
         """Return whether a workload, fault or load variation still has to be tried.
 
-        That is so if it is untried, no current run has it, and earlier runs have not failed too often to try it.
+        It has to be tried if it is untried, is not in an active run, and has not been attempted in vain too often.
         """
         is_running = any(word in (*it.workloads, *_singles(it), *it.shapes) for it in self._running)
         return word not in self._tried and not is_running and self._misses(word) < ASKED_TRIES
@@ -575,7 +576,7 @@ class Chooser:
         return weight
 
     def _workloads(self, faults: Sequence[str], nodes: int) -> dict[str, float]:
-        """Return {workload that can run with these faults: its score}."""
+        """Return {workload: score} for each workload that can run with these faults."""
         space, scores = self._space, {}
         needs = {need for fault in faults for need in space.needs[fault, nodes]}
         suited = [SUITED[need] for need in SUITED if need in needs]
@@ -629,7 +630,7 @@ class Chooser:
     ) -> list[str]:
         """Return the best-ranked workloads or faults that fit into one run.
 
-        Each earlier run with one of these names that gave no usable result halves the allowed size of the group.
+        The maximum group size is halved for each earlier run that included a group member and gave no usable result.
         """
         first, *others = ranked
         group = [first]

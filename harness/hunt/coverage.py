@@ -1,6 +1,7 @@
-"""The account of a hunt: what became of each workload, kind of fault, pair, node count, shape, crash point and run.
+"""Builds a hunt's coverage record (`Account`), which says what was tried and what was left out.
 
-It starts from all that there is, and counts a case as tried only on the evidence of a judged run.
+It lists every workload, kind of fault, pair of faults, node count, load variation, crash point and run.
+A case counts as tried only if a judged run shows that it was tried.
 """
 
 from __future__ import annotations
@@ -170,9 +171,10 @@ def _enter_failover(account: Account, outcomes: Sequence[Outcome]) -> None:
 
 
 def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
-    """Record the runs in the account.
+    """Record the runs in the coverage account.
 
-    Runs with an unknown verdict prevent a pass, unless more runs have passed under faults. A broken run always does.
+    Runs with an unknown verdict keep the hunt from passing, unless the runs that passed under faults outnumber them.
+    A run whose workload broke always keeps the hunt from passing.
     """
     calm = space.options.nemeses == (NO_FAULT,)
     passed = sum(it.ending == "yes" and (calm or it.faults > 0) for it in outcomes)

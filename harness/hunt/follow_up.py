@@ -1,7 +1,7 @@
 """Chooses the runs that repeat and shrink a finding. Real runs are slow, so the likeliest cause is tried first.
 
-Shrinking learns only from a failure that comes back, so it gets runs in proportion to how often that happens.
-A failure that needs a fault at the right moment seldom comes back at once, so each run repeats its faults many times.
+Shrinking makes progress only when the failure recurs, so failures that recur more often get more runs.
+A failure that depends on the timing of a fault seldom recurs at the first try, so each run repeats its faults often.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def follow_up(
 
 
 def steps_of(plan: Plan, attempt: Attempt) -> Schedule | None:
-    """Return the faults of an attempt with all their repetitions; None if they are drawn."""
+    """Return an attempt's fault schedule with all repetitions, or None if the attempt uses random faults."""
     if attempt.schedule is None:
         return None
     return repeated(from_json(attempt.schedule, known=plan.faults()), attempt.times, _gap_s(plan))
@@ -120,7 +120,7 @@ def _times(plan: Plan, steps: Sequence[Step], within_s: float) -> int:
 
 
 def _gap_s(plan: Plan) -> float:
-    """Return the time between two repetitions. Faults that take turns also wait until the system serves."""
+    """Return the seconds between two repetitions. Back-to-back faults also wait until the system serves clients."""
     return LONGEST_GAP_S * (0.5 if plan.back_to_back else plan.subject.pace)
 
 
@@ -129,7 +129,7 @@ def faults_of(plan: Plan, failure: Failure) -> list[Fault]:
 
 
 def mix_for(options: Options, mix: Mix, steps: Sequence[Step]) -> Mix:
-    """Return a mix that has just the faults and the time for these steps. Raises PlanError."""
+    """Return a copy of `mix` with only the faults and the run time that `steps` need. Raises PlanError."""
     nemeses = plan_of(options, fitted(mix)).nemeses_of(steps)
     length_s = round(steps[-1].at_s + CALM_S, 1) if steps else mix.time_limit_s
     # The time limit also bounds the writing of many keys.
@@ -223,9 +223,9 @@ def _halving(words: Sequence[str]) -> Iterator[list[str]]:
 
 
 def _off_point(plan: Plan, fault: Fault, *, early: bool) -> Fault:
-    """Return a plain fault that does the same as a crash-point fault, but at no particular disk call.
+    """Convert a fault at a crash point into an ordinary fault with the same effect, not tied to any disk call.
 
-    early: imitate what the fault does before it reaches the point, if it does anything
+    early: use the effect that the fault has before the crash point is reached, if it has such an effect
     """
     inject, heal = fault
     given = inject.options

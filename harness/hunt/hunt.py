@@ -48,10 +48,11 @@ DISTURBED = "a cluster did not start beside another, but did alone; so the hunt 
 
 
 class Hunt:
-    """The state of a hunt. earlier: the outcomes before it was resumed. show: called about twice a second
+    """The state of a hunt.
 
-    capacity: decides when a further run starts; None: whenever the executor has room
-    unsaved: why a finding's evidence, the journal or the page could not be written; "" if all were
+    earlier:  the outcomes of earlier runs, if the hunt is resumed. show: a callback, called about twice a second
+    capacity: decides when another run may start. If None, a run starts whenever the executor has room
+    unsaved:  the error from writing a finding's evidence, the journal or the report page; "" if there was none
     """
 
     def __init__(
@@ -175,7 +176,7 @@ class Hunt:
         return "the Dask scheduler has gone; start it again, and go on with `crosswind hunt --resume`"
 
     def check_started(self) -> None:
-        """Raise PlanError with the first run's reason, if the system has never got as far as the load."""
+        """Raise PlanError if the system has not started successfully in any run. Use the first run's error message."""
         reasons = [it.why for it in sorted(self.outcomes, key=lambda it: it.doubted) if it.why]
         if reasons and not self.has_started:
             prefix = f"--system={self.options.system}: "
@@ -239,9 +240,9 @@ class Hunt:
         return 3 * _planned_s(attempt.mix) + waits_s
 
     def _start_s(self, attempt: Attempt) -> float | None:
-        """Return a limit for the start of a run with fewer nodes than have served so far, or None for other runs.
+        """Return a startup timeout if the run has fewer nodes than every run that has started successfully, else None.
 
-        Such nodes may wait for their peers for ever.
+        In a cluster that is too small, the nodes may wait forever for their peers.
         """
         served = [it for it in self.outcomes if it.reached == "load"]
         if not served or attempt.mix.nodes >= min(it.attempt.mix.nodes for it in served):
@@ -354,7 +355,7 @@ class Hunt:
 
 
 def _is_urgent(case: Case) -> bool:
-    """Return whether a finding was never repeated, or may have needless faults in its name."""
+    """Return whether a finding has not been reproduced yet, or still names several faults, which may not all matter."""
     return case.is_mixed or not case.repeats
 
 

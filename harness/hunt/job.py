@@ -33,11 +33,12 @@ _POLL_S = 0.2
 
 
 class Job(Struct, frozen=True):
-    """An attempt with all that another machine needs.
+    """One run of a hunt, with everything that another machine needs to execute it.
 
-    tried: the crash points of earlier runs. command: repeats its faults, once its directory is with the hunt
-    start_s: the time until the first operation, at most
-    among_hosts: start the process on a clients' host, which saves the run a second process
+    tried: the crash points that earlier runs have tried
+    command: the command that repeats the run's faults. It works after the run is copied into the hunt's directory
+    start_s: the timeout for the first operation
+    among_hosts: start the process directly in the clients' network namespace, so the run needs no second process
     """
 
     attempt: Attempt
@@ -103,7 +104,7 @@ def carry_out(job: Job) -> Answer:
 
 
 def _wait(process: subprocess.Popen[bytes], until_s: float) -> bool:
-    """Wait for a process while its result is wanted. Return whether it has ended."""
+    """Wait until the process ends, the deadline passes or the task is abandoned. Return whether the process ended."""
     while time.monotonic() < until_s and not is_abandoned():
         if _has_ended(process, _POLL_S):
             return True

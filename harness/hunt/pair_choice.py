@@ -1,7 +1,7 @@
-"""Puts a hunt's pairs of faults in order: the least tried first.
+"""Sorts a hunt's pairs of faults, least tried first.
 
-There are hundreds, and many are alike: a kill during `loss` is much like a power loss during `reorder`. So pairs fall
-into classes by what their halves declare, and each class gets a turn before any gets a second.
+There are hundreds of pairs, and many are similar: a kill during `loss` is much like a power loss during `reorder`.
+So pairs are grouped by the declared effects of their two faults, and every group is tried before any is repeated.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from crosswind.reports.hunt.journal import Mix, Outcome
 
 
 class PairChooser:
-    """The pairs that have had a turn, or are planned in a run that is under way."""
+    """Chooses pairs of faults. It counts how often each pair was tried, including pairs planned in active runs."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -44,12 +44,12 @@ class PairChooser:
     def in_order(
         self, rng: Random, pairs: Sequence[Pair], nodes: int, weights: Mapping[str, float]
     ) -> Iterator[Pair]:
-        """Yield one variant of each pair of faults, least tried first. A yielded pair counts as tried for the order.
+        """Yield one variant of each pair of faults, least tried first. For sorting, a yielded pair counts as tried.
 
-        Ties are broken at random, weighted by the two faults. Two of every three pairs crash or partition a node
-        while another fault is active on it, as long as some class of fault lacks such a test.
-        After a crash, the node must recover under the other fault, which never happens in everyday use.
-        After a partition, it must notice under the other fault that it is no longer the leader.
+        Ties are broken at random, using the weights of the two faults. In two of every three pairs, a node is crashed
+        or partitioned while another fault is active on it. This applies until every class of fault has such a test.
+        A crashed node must then recover while the other fault is active, which never happens in everyday use.
+        A partitioned node must notice that it is no longer the leader while the other fault is active.
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
         does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}

@@ -22,7 +22,7 @@ class Sources(Struct, frozen=True):
     files: dict[str, bytes] = {}
 
     def place(self, scratch: Path) -> Path:
-        """Return the directory to work in: the hunt's own if this machine has the same files, or else a copy."""
+        """Return the working directory for a run. If this machine lacks the hunt's files, copy them to `scratch`."""
         files = {Path(name): content for name, content in self.files.items()}
         if os.access(self.directory, os.X_OK) and all(
             os.access(file, os.R_OK) and file.read_bytes() == content for file, content in files.items()
@@ -38,8 +38,10 @@ class Sources(Struct, frozen=True):
 
 
 def collect(options: Options) -> Sources:
-    """Read the files that the options name, the Python files beside them, and the packages there that are
-    imported. Raises PlanError."""
+    """Read the user's source files that a hunt needs. Raises PlanError.
+
+    These are the files named in the options, and the Python files and imported packages in the same directories.
+    """
     words = (options.system, *options.workloads, *options.nemeses, *options.include, *options.checks)
     files: set[Path] = set()
     for folder in {

@@ -65,14 +65,15 @@ def fitted(mix: Mix) -> Mix:
 
 
 class Space:
-    """Everything that a hunt may try. Raises PlanError if the options ask for what cannot run.
+    """Everything that a hunt may try. Raises PlanError if the options ask for something that cannot run.
 
-    workloads, faults, nodes: the choices, as a plan names them
-    alone:    {(fault, nodes): a plan with only this fault}, for those that fit together. needs: of each such plan
-    asked_pairs: the pairs of faults that --nemesis names. unwanted_pairs: {a pair, or ALL_PAIRS: why}
-    left_out: {what the system supports, but is not tried: why}
-    groups:   the values of --ssh for clusters that can run at the same time; [] without it
-    known_workloads, known_faults, known_nodes: all that there is, whether it can be tried or not
+    workloads, faults, nodes: the available choices, under the names that a plan uses
+    alone:    {(fault, node count): a plan with only this fault}, for each valid combination
+    needs:    the capabilities that each plan in `alone` needs
+    asked_pairs: the pairs of faults that --nemesis names. unwanted_pairs: {excluded pair, or ALL_PAIRS: reason}
+    left_out: {name: reason} for each choice that the system supports, but that the hunt does not try
+    groups:   one --ssh value for each cluster that can run at the same time; [] without --ssh
+    known_workloads, known_faults, known_nodes: all choices, including those that cannot be tried
     """
 
     def __init__(self, options: Options) -> None:
@@ -142,7 +143,7 @@ class Space:
         return [it for it in dict.fromkeys(found) if unwanted.isdisjoint((it, it._replace(on="")))]
 
     def why_not(self, word: str) -> str:
-        """Return why a workload, a fault, a shape or "nodes=N" is not drawn; "" if it is."""
+        """Return why the hunt never chooses a workload, fault, load variation or "nodes=N", or "" if it may."""
         if why := self.left_out.get(word) or self._unfit.get(word) or self.why_needless(word):
             return why
         if word == LARGE_VALUES and not self.system.max_value_bytes:
@@ -179,7 +180,7 @@ class Space:
         )
 
     def why_dropped(self, mix: Mix) -> str:
-        """Return the key in `left_out` of a dropped part of this mix; "" if none was dropped."""
+        """Return the `left_out` key that explains why this mix is excluded, or "" if no part of the mix was dropped."""
         parts = self._parts(mix)
         return min((_joined(dropped) for dropped in self._dropped if dropped <= parts), default="")
 
@@ -301,7 +302,7 @@ class Space:
         return word in (NO_FAULT, *options.workloads, *self._named, *options.include, *counts)
 
     def _wanted(self, words: Sequence[str]) -> list[str]:
-        """Return the workloads or faults that are not left out. Leaving out a fault drops those that include it."""
+        """Return `words` without the excluded workloads and faults, and without faults that include an excluded one."""
         unpromised = {*self.system.options.not_promised}
         for word in words:
             if self.is_asked(word):

@@ -1,7 +1,7 @@
-"""Keeps the machine's own trouble from becoming a finding.
+"""Prevents problems of the test machine from being reported as bugs in the system.
 
-A stall can make a correct system miss a deadline, and another cluster can keep it from starting. Such a run is
-doubted: it counts as unknown, and runs again while no other cluster does. A wrong answer is never doubted.
+A stall of the machine can make a correct system miss a deadline, and another cluster can keep it from starting.
+Such a run counts as unknown, and is repeated while no other cluster runs. A wrong answer always remains a failure.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _OF_TIME = {
 
 
 def stall_s(history: History, since: str = "start") -> float:
-    """Return for how long the machine kept a run waiting from this phase on, if that was a stall; else 0."""
+    """Return how many seconds the machine delayed the run, from phase `since` on. Return 0 if there was no stall."""
     phases = history.facts.get("phases", {})
     if since not in phases:
         return 0.0
@@ -48,14 +48,14 @@ def may_be_stall(history: History, failure: Failure) -> bool:
 
 
 def set_aside(outcome: Outcome, cause: str) -> None:
-    """Turn a run's outcome into "unknown". cause: the machine's trouble that may have made it fail"""
+    """Change a run's outcome to "unknown". cause: the problem of the machine that may have caused the failure"""
     said = outcome.failure.headline if outcome.failure else outcome.why
     outcome.doubted, outcome.suspect, outcome.failure = True, outcome.failure, None
     outcome.ending, outcome.broke, outcome.why = "unknown", False, f"{cause}: {said}"
 
 
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:
-    """Return a run that repeats one whose failure the machine may have caused."""
+    """Return an attempt that repeats the run `doubted`, which may have failed because of the machine."""
     was = doubted.attempt
     if doubted.suspect is None or not doubted.suspect.schedule:
         return Attempt(number, was.mix, schedule=was.schedule, rechecks=was.number, times=was.times)

@@ -1,12 +1,13 @@
-"""Injects one fault at a time, each as soon as the system serves again, and heals it once it has had its effect.
+"""Injects faults one after another. A fault is healed once it has had its effect.
 
-A pair (nemesis/pairs.py) takes one turn: its second half begins once the first has had its effect, or was healed.
+The next fault begins as soon as the system serves clients again. A pair of faults (nemesis/pairs.py) counts as one
+turn. Its second fault begins after the first has had its effect, or after the first was healed.
 
-A fault that ends, pauses or cuts off at most half of a role's nodes lasts until another node leads and clients are
-served. A pause or a cut also lasts at least `failover_s`, so that timeouts expire. One that leaves all nodes in
-touch lasts until enough operations have succeeded under it. The first round takes the kinds in the order of
---nemesis, and later rounds are shuffled by the seed. No fault but the first begins unless it is likely to end
-within the time limit.
+If a fault kills, pauses or partitions at most half of a role's nodes, it lasts until another node leads and clients
+are served. A pause or partition also lasts at least `failover_s`, so that timeouts expire. A fault that leaves all
+nodes connected lasts until enough operations have succeeded during it. The first round follows the order of
+--nemesis, and later rounds are shuffled by the seed. After the first fault, a fault begins only if it is likely to
+end within the time limit.
 """
 
 from __future__ import annotations
@@ -71,10 +72,10 @@ _SLOW = frozenset({"elections", "members", "points", "disk-files"})
 
 
 class BackToBack(Injector):
-    """One run's faults, which overlap only within a pair.
+    """Injects a run's faults one after another. Only the two faults of a pair may overlap.
 
-    turns: the faults, until the time is up. Or a schedule, all of whose faults are injected: in its order, none
-        earlier and none shorter than it says
+    turns: either the kinds of fault to inject until the time limit, or a fixed schedule. All faults of a schedule are
+        injected in order. Each may begin later or last longer than scheduled, but never earlier or shorter
     """
 
     def __init__(
@@ -218,7 +219,7 @@ class BackToBack(Injector):
         return self._took_s.get(word, failovers * (self._failover_s + SLACK_S) + LINGER_S)
 
     async def _is_served(self, within_s: float) -> bool:
-        """Wait until clients are served anew and, in a system with leaders, a node leads."""
+        """Wait until clients are served again and, if the system has leaders, a node leads. Return False on timeout."""
         if self._is_calm:
             return True
         with contextlib.suppress(TimeoutError):
@@ -229,7 +230,7 @@ class BackToBack(Injector):
         return False
 
     async def _is_led(self, without: Collection[str]) -> None:
-        """Wait until one of the other nodes leads, if the system has leaders."""
+        """Wait until a node that is not in `without` is the leader. Return at once if the system has no leaders."""
         while "elections" in self._cluster.capabilities and not {*await self._leaders()} - {*without}:
             await asyncio.sleep(LEADER_POLL_S)
 
@@ -276,7 +277,7 @@ class BackToBack(Injector):
     async def _follow(
         self, first: Step, hit: Sequence[str], turn: Turn, follows: Follows, approach_s: float
     ) -> None:
-        """Carry out the second fault of a pair. hit: the node that the first was aimed at, then the nodes it hit"""
+        """Inject and heal a pair's second fault. hit: the first fault's target node, followed by the nodes it hit"""
         step = turn.inject
         among: Sequence[str] = aimed_at(self._cluster, step.aim)
         if follows.on == OTHERS:
@@ -319,10 +320,10 @@ class BackToBack(Injector):
     async def _active(
         self, turn: Turn, approach_s: float, node: str = "", *, leads: bool = False
     ) -> AsyncIterator[Evidence | None]:
-        """Inject one fault and hold it, heal it after the block, and note how it happened.
+        """Inject a fault and keep it active during the `with` block. Then heal it, and record its steps.
 
-        The block gets the evidence so far, or None if the fault's moment never came.
-        node: the one that a pair aims it at. leads: whether that node leads
+        Yield the evidence of the injection, or None if the condition that triggers the fault never occurred.
+        node: the target node, if the fault is part of a pair. leads: whether that node is the leader
         """
         step, since_s, most_s = turn.inject, now_s(), math.inf
         await self._wait_for_state(step, self._began)
@@ -384,11 +385,11 @@ class BackToBack(Injector):
     async def _hold(
         self, step: Step, silences: Mapping[str, str], parted: Sequence[str], most_s: float
     ) -> None:
-        """Wait until the active fault has had its effect, or cannot be expected to have one any more.
+        """Wait until the active fault has had its effect, or until no effect can be expected any more.
 
-        Where enough nodes are left, one of them must lead, and clients must be served. Nodes that are paused, slow or
-        cut off must also have missed their timeouts.
-        silences: {a node that this fault has paused or ended: which}. parted: the nodes that it has cut off
+        If enough nodes are unaffected, wait until one of them leads and clients are served. If nodes are paused, slow
+        or partitioned, also wait long enough for timeouts to expire.
+        silences: {node: how this fault stopped it, such as "paused"}. parted: the nodes that this fault partitioned
         """
         hit, since_s = {*silences, *parted}, now_s()
         self._away |= hit

@@ -32,12 +32,12 @@ _OF_PROCESSES = frozenset({"kill", "pause", "clock", "members", "throttle"})
 
 
 class Injector:
-    """Injects and heals the faults of one run. `now` names the active ones, for the progress line.
+    """Injects and heals the faults of one run. `now` names the active faults, for the progress line.
 
-    done_within_s: replaces DONE_WITHIN_S; infinite in the simulator, where no host is late
-    known: the run's nemeses by name. after_step: an operator's work after each step of the schedule
+    done_within_s: overrides DONE_WITHIN_S. It is infinite in the simulator, where the host causes no delays
+    known: the run's nemeses by name. after_step: called after each step, to do what a human operator would do
     tried: what adaptive nemeses have tried in earlier runs
-    late_s: how long slow steps have delayed the schedule. All later steps and the end are delayed as much,
+    late_s: the total delay caused by slow steps. All later steps and the end of the run are postponed by this time,
         so that clients find a working system between two faults, even on a busy host
     """
 
@@ -93,7 +93,7 @@ class Injector:
 
     @property
     def schedule(self) -> Schedule:
-        """Return the schedule that repeats this run: with adaptive steps as they happened."""
+        """Return a schedule that repeats this run. Adaptive steps are replaced by the steps that really happened."""
         gone = {*self._happened, *(self.left_out if self._has_series else ())}
         kept = [step for step in self._schedule if step.number not in gone]
         return (
@@ -253,7 +253,10 @@ class Injector:
         return replace(step, aim=self._aims[step.number]) if step.number in self._aims else step
 
     async def act(self, step: Step, hindered: str = "") -> Evidence:
-        """Inject or heal one fault, record that, and return the evidence. hindered: why the fault cannot be injected"""
+        """Inject or heal one fault, record the step, and return the evidence.
+
+        hindered: if not empty, skip the action and record the step as failed with this reason
+        """
         nemesis = self._nemesis(step.nemesis)
         act: Callable[..., Any] = nemesis.inject if step.action == "inject" else nemesis.heal
         said = {"step": step.number, "action": step.action, "target": step.target}

@@ -1,7 +1,8 @@
-"""The process that follows a run's history, judges it on the way, and leaves its digest and its columns.
+"""A helper process that reads a run's history while it is written, and checks it for violations.
 
-The harness writes a line to its stdin when the history is complete; if stdin closes, the harness is gone. The process
-writes a line to its stdout at the first violation, if the plan asks for that.
+The process also saves a summary (digest) and a columnar copy of the history. When the history is complete, the harness
+writes a line to the process's stdin. If stdin closes, the harness has exited. If the plan sets `fail_fast`, the
+process writes a line to its stdout at the first violation.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class Follower:
         self._process: subprocess.Popen[bytes] | None = None
 
     def poll(self) -> bool:
-        """Start the process if it is due, and return whether it has just found a violation."""
+        """Start the follower process if it is now needed. Return whether it found a violation since the last call."""
         if self._process is None and (self._fail_fast or is_long(self._path)):
             with contextlib.suppress(OSError):  # then the run is judged afterwards
                 self._process = subprocess.Popen(
@@ -67,7 +68,7 @@ class Follower:
             return False
 
     def close(self) -> None:
-        """End the process, and remove what it has not finished."""
+        """Kill the follower process, and delete its incomplete output files."""
         if self._process is not None:
             with self._process as process:
                 process.kill()

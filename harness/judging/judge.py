@@ -1,4 +1,4 @@
-"""Judges a saved run: the checkers every run has, and those of its workload and its nemeses."""
+"""Judges a saved run with the standard checkers, plus the checkers of the run's workload and nemeses."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
     A run that crashed never passes, whatever its history shows. If the history cannot be read or a checker raises,
     the verdict is unknown and gives the reason.
 
-    options: those of checkers.judging.judge for the workload's model, in place of the run's own
-    Raises RecordError for a run whose workload or nemeses are not known here, or that the options do not fit.
+    options: passed to checkers.judging.judge for the workload's model. They override the run's stored options
+    Raises RecordError if the run's workload or nemeses are unknown, or if the options do not apply to the run.
     """
     crash = crash or _crash_of(run.meta)
     parts = parts_of(run)
@@ -103,7 +103,7 @@ def _in_doubt(verdict: Verdict) -> Verdict:
 
 
 def parts_of(run: Run) -> dict[str, Run]:
-    """Return each workload of a shared run as a run of its own; nothing for a run with one workload."""
+    """Split a run with several workloads into {workload name: run}. Return {} for a run with one workload."""
     plan = run.meta.get("plan") or {}
     return {
         name: replace(
@@ -136,7 +136,7 @@ def _taken(run: Run, options: dict[str, Any]) -> dict[str, Any]:
 
 
 def data_verdicts(run: Run, **options: Any) -> list[Verdict]:
-    """Return the verdicts on what the clients of a run's one workload saw. Takes and raises the same as `judge`."""
+    """Return the verdicts on the client operations of a single-workload run. See `judge` for options and errors."""
     names = [name for name in _workload(run).checkers if name not in OF_THE_ORCHESTRATOR]
     return [*(_check(name, CHECKERS[name], run.history) for name in names), *model_verdicts(run, **options)]
 
@@ -192,7 +192,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
 
 
 def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:
-    """Remove the anomalies of these kinds from a verdict, and give them as a reason why the result is unknown."""
+    """Remove the anomalies of the given kinds from a verdict. Report the first as a reason for "unknown" instead."""
     first = next((anomaly for anomaly in verdict.anomalies if anomaly.kind in kinds), None)
     others = [anomaly for anomaly in verdict.anomalies if anomaly.kind not in kinds]
     # A verdict lists only its first anomalies, but counts all.

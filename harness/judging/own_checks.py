@@ -1,4 +1,4 @@
-"""Applies a user's own checks to a run. Only this module and a plan ever execute code that a run names."""
+"""Applies user-defined checks to a run. User code named in a run is executed only here and by `Plan`."""
 
 from __future__ import annotations
 

@@ -17,10 +17,10 @@ from crosswind.system.description import Description
 
 @dataclass(frozen=True, slots=True)
 class _Survey:
-    """What a check of one remote machine has found.
+    """The result of checking one remote machine.
 
-    lacks: {ability that the machine lacks: why}
-    asked: the names that were looked for on the machine. found: those of them that it has
+    lacks: {missing capability: reason}
+    asked: the names that were looked up on the machine. found: the subset of `asked` that exists there
     """
 
     lacks: Mapping[str, str]

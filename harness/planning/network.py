@@ -25,9 +25,9 @@ _OLDER_THAN_HOSTS = {
 
 
 def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> str | None:
-    """Return the network that is asked for; None for a system that has its own. Raises PlanError.
+    """Return the requested network backend, or None if the system provides its own network. Raises PlanError.
 
-    with_own_code: whether a user's workload, fault, check or object takes part
+    with_own_code: whether the run uses a user-defined workload, fault, check or object
     """
     if given is not None:
         known("network", given, NETWORKS)
@@ -52,7 +52,7 @@ def wanted(system: Any, given: str | None, *, with_own_code: bool = False) -> st
 
 
 def refusal(system: Any) -> str:
-    """Return why a system cannot have hosts here, and the remedy; "" if it can."""
+    """Return why the system cannot use the "hosts" network on this machine, with the remedy, or "" if it can."""
     for role in Description.of(system).external:
         return (
             f'role {role} is External, and hosts cannot reach the machine\'s network; use network = "proxies"'
@@ -93,7 +93,10 @@ def move_test() -> None:
 
 
 def for_script(system: Any, given: str | None = None) -> str | None:
-    """Return the network for a cluster that a test drives itself; with hosts, move the test. Raises PlanError."""
+    """Return the network backend for a scripted test. Raises PlanError.
+
+    If the backend is "hosts", the test is first restarted in the clients' network namespace (see `move_test`).
+    """
     __tracebackhide__ = True
     if given is None and Description.of(system).is_local and (ssh := machines_of_session()):
         raise PlanError(

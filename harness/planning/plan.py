@@ -59,15 +59,16 @@ _NOT_GIVEN: Any = None
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One run's options. `crosswind.run` explains them; a plan differs in these:
+    """The options of one run. `crosswind.run` documents them. These fields differ from its arguments:
 
-    workload:     one of ours by its name, or a user's own by a word (system/loading.py), as is `system`
-    nemeses:      likewise, all at work in the one run; "kill:api" is aimed at a role or a node
-    turns:        if it has pairs, such as "kill-during-clock": those and the single faults, in the order of their
-                  turns. Pairs that are given in `nemeses` move here, and leave their halves there
-    checks:       words of users' own checks
-    network:      the one that is used: "hosts", "proxies" or "ssh"
-    not_given:    those of time_limit_s, rate and nodes that were None. Copies and stored plans remember that here
+    workload:     the name of a built-in workload, or a reference to a user-defined one (system/loading.py).
+                  `system` has the same form
+    nemeses:      names or references of the run's faults. "kill:api" limits a fault to the role or node "api"
+    turns:        all pairs of faults, such as "kill-during-clock", and single faults, in injection order; empty if
+                  there are no pairs. A pair given in `nemeses` is moved here, and replaced there by its two faults
+    checks:       references to user-defined checks
+    network:      the backend in use: "hosts", "proxies" or "ssh"
+    not_given:    which of time_limit_s, rate and nodes were None. This is preserved in copies and stored plans
     """
 
     workload: str
@@ -156,7 +157,7 @@ class Plan:
         object.__setattr__(self, "not_given", tuple(it for it in usual if it in (*missing, *self.not_given)))
 
     def _split_pairs(self) -> None:
-        """Move pairs from `nemeses` to `turns`. A copy with other nemeses, or with a schedule, loses its turns."""
+        """Move pairs of faults from `nemeses` to `turns`. Clear `turns` if `nemeses` changed or a schedule is given."""
         if any(map(Pair.parse, self.nemeses)):
             object.__setattr__(self, "turns", tuple(dict.fromkeys(self.nemeses)))
             object.__setattr__(self, "nemeses", kinds_in(self.nemeses))
@@ -276,7 +277,7 @@ class Plan:
 
     @property
     def fault_words(self) -> list[str]:
-        """Return the nemeses as schedules and histories name them: a name, and an aim if there is one."""
+        """Return the names of the plan's faults as written in schedules and histories, such as "kill" or "kill:api"."""
         return [_own_fault(word)[1] if is_own(word) else word for word in self.nemeses]
 
     @property
@@ -293,11 +294,11 @@ class Plan:
 
     @property
     def aimed_faults(self) -> dict[str, Aimed]:
-        """Return the name and the aim of each of `fault_words`."""
+        """Return each entry of `fault_words`, parsed into the fault's name and the role or node that it targets."""
         return {word: Aimed.parse(word) for word in self.fault_words}
 
     def nemeses_of(self, steps: Sequence[Step]) -> tuple[str, ...]:
-        """Return the nemeses of a plan like this one that has only these steps."""
+        """Return the value of `nemeses` that this plan would need to run only the given steps."""
         own = {_own_fault(word)[0].name: word for word in self.nemeses if is_own(word)}
         used = {step.nemesis if step.nemesis in own else step.word: None for step in steps}
         return tuple(own.get(name, name) for name in used) or ("none",)
@@ -366,7 +367,7 @@ class Plan:
 
     @property
     def needs(self) -> frozenset[str]:
-        """Return the capabilities that its workload and its faults need of a cluster."""
+        """Return the cluster capabilities that the plan's workloads and faults require."""
         ours = [WORKLOADS[name] for name in self.workloads if not is_own(name)]
         return frozenset().union(*(it.needs for it in ours), *(it.needs for it in self.faults().values()))
 
@@ -450,12 +451,12 @@ class Plan:
 
 
 class Planner(Protocol):
-    """What a plan needs of a system under test. `System` in harness/trial.py adds what a run needs.
+    """The interface of a system under test that is used for planning. `System` in harness/trial.py extends it for runs.
 
-    pace:         how many times as long as usual faults, the gaps between them and deadlines are
-    least_time_s: how long a run with faults is by default, before the pace
-    max_value_bytes: the size of the largest value that its client takes; 0: only integers
-    has_networks: whether its nodes can run on hosts or behind proxies
+    pace:         the factor that scales fault durations, gaps between faults, and deadlines
+    least_time_s: the default length of a run with faults, before it is scaled by `pace`
+    max_value_bytes: the size of the largest value that the system's client accepts; 0 means only integers
+    has_networks: whether the system's nodes can run on hosts or behind proxies
     """
 
     least_time_s: float
@@ -474,7 +475,7 @@ class Planner(Protocol):
     def usual_runs(
         self, workloads: Sequence[str], nemeses: Sequence[tuple[str, ...]], nodes: int
     ) -> list[tuple[str, tuple[str, ...]]]:
-        """Return the pairs of a workload and faults to run, with defaults for what is not given."""
+        """Return (workload, faults) for each run to make. Use defaults if `workloads` or `nemeses` is empty."""
 
     def roles(self, plan: Plan) -> Mapping[str, str]:
         """Return {node: role}. Raises PlanError for a number of nodes that the system cannot have."""

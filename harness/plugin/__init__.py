@@ -80,7 +80,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
-    """Give the runs that a test starts their seed, and the id of the test that repeats them."""
+    """Make the seed and the test's id available to the runs that the test starts, so that they can be repeated."""
     seeds = item.config.getoption("crosswind_seed", None) or [os.environ.get(SEED_VARIABLE, "")]
     file = os.path.relpath(item.path, item.config.invocation_params.dir)
     SESSION.update(seed=seeds[-1], test=f"{file}::{item.nodeid.partition('::')[2]}")
@@ -103,7 +103,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Run one at a time, even if the project's addopts has `-n auto`, unless the command line has -n."""
+    """Disable `-n auto` from the project's addopts, so runs execute serially. Respect -n on the command line."""
     words = map(str, config.invocation_params.args)
     given_by_hand = any(word.startswith(("-n", "--numprocesses")) for word in words)
     return 0 if _wants_runs(config) and not given_by_hand else None

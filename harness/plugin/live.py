@@ -44,7 +44,7 @@ def describe(progress: Progress) -> str:
 
 
 def _leaders(progress: Progress) -> str:
-    """Name the nodes that lead; "" if none ever has. A node that reports a Raft log has a real term: node@term."""
+    """Format the current leaders, or return "" if there has never been one. Raft nodes are shown as node@term."""
     watch = progress.watch
     if watch is None or not watch.saw_leader:
         return ""

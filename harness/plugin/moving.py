@@ -24,9 +24,9 @@ REPORTS = "reports.jsonl"
 
 
 class Moved(pytest.fail.Exception):  # type: ignore[misc,name-defined]
-    """Raised to end a test outside the hosts, so that it can run again among them.
+    """Raised to abort a test, so that it can be rerun inside the network namespaces ("hosts").
 
-    `except Exception` does not catch it. If a fixture raises it, it applies to each test of that fixture.
+    `except Exception` does not catch it. If a fixture raises it, it applies to each test that uses the fixture.
     """
 
 
@@ -84,7 +84,10 @@ class Outside:
         return report
 
     def _run_inside(self, item: pytest.Item) -> pytest.TestReport:
-        """Return the report that decides the test: that of a failure, else of a skip, else of the call."""
+        """Run the test in a second pytest process, and return the report that decides its outcome.
+
+        That is a failure report if there is one, else a skip report, else the report of the call phase.
+        """
         from crosswind.harness.on_hosts import execute
 
         config: Any = item.config
@@ -140,5 +143,5 @@ class Inside:
 
 
 def _names(item: pytest.Item) -> list[str]:
-    """Return the names that lead to a test within its file."""
+    """Return the names of the test's enclosing classes, followed by the name of the test."""
     return [node.name for node in item.listchain() if isinstance(node, (pytest.Class, pytest.Item))]

@@ -49,12 +49,12 @@ _TAKES = dict(it.split("=") for group in GROUPS.values() for it in group.split()
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One option.
+    """One option of the pytest plugin.
 
-    many:   commas and repeats ask for one run each (of --nemesis, only repeats do: a comma puts several
-            nemeses into one run)
-    asks:   the flag asks for runs; other flags only tune the runs that are asked for
-    switch: the flag takes no value; the variable and the ini entry say yes or no
+    many:   whether each of several values gets its own run. Values are separated by commas, or the flag is repeated.
+            --nemesis is an exception: its comma-separated nemeses share one run
+    asks:   whether the flag starts runs. Other flags only configure the runs
+    switch: whether the flag takes no value. Its environment variable and ini entry then take "yes" or "no"
     """
 
     name: str
@@ -87,7 +87,7 @@ class Option:
         return variable(self.name)
 
     def arguments(self, *, for_help: bool) -> dict[str, Any]:
-        """Return the arguments for argparse. Only the help imports the workloads and faults, to name them."""
+        """Return the keyword arguments for argparse. Import workloads and faults only to list them in the help."""
         how: dict[str, Any] = {"dest": self.dest, "default": None, "help": self.help}
         if for_help:
             from crosswind.nemesis import NEMESES
@@ -311,7 +311,7 @@ def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
 
 
 def _values(config: pytest.Config, option: Option) -> list[Any]:
-    """Return the values of the first source that has any, in order, without duplicates."""
+    """Return an option's distinct values from the command line, else from the environment, else from the ini file."""
     for source, texts in (
         (option.flag, config.getoption(option.dest) or []),
         (option.variable, os.environ.get(option.variable, "").split()),

@@ -22,7 +22,7 @@ _MARKED = re.compile(rf"\bmark\.{MARK}\b".encode())
 
 
 def give_way(parser: pytest.Parser) -> None:
-    """Spell each flag as --crosswind-NAME from now on, if the project or another plugin has --NAME."""
+    """Switch to the spelling --crosswind-NAME for each flag whose --NAME is taken by the project or another plugin."""
     groups = [parser._anonymous, *parser._groups]
     taken = {flag for group in groups for option in group.options for flag in option.names()}
     FLAGS.clear()
@@ -57,7 +57,7 @@ def _expanded(words: Iterable[str]) -> Iterator[str]:
 
 
 def has_own_marker(config: pytest.Config) -> bool:
-    """Return whether the project declares a marker with the name of ours, or its tests use one."""
+    """Return whether the project declares its own `nemesis` marker, or uses that marker in its tests."""
     if any(re.match(rf"{MARK}\s*(?:[:(]|$)", line) for line in config.getini("markers")):
         return True
     return any(_uses_marker(file.read_bytes()) for file in _test_files(config) if os.access(file, os.R_OK))

@@ -51,7 +51,7 @@ class Actors:
         return future
 
     def is_in_sleep(self, place: int) -> bool:
-        """Tell whether a plain function is in `time.sleep`, so that it will go on by itself."""
+        """Return whether the sync function at position `place` is in `time.sleep`, and so will continue by itself."""
         try:
             return (
                 "nanosleep" in Path(f"/proc/self/task/{self._threads[place][0].native_id}/wchan").read_text()
@@ -60,7 +60,7 @@ class Actors:
             return False
 
     def computes(self, place: int) -> bool:
-        """Tell whether a function, or a program that it has started, runs now. Without /proc, return False."""
+        """Return whether the function at position `place`, or a child process of it, is busy. False without /proc."""
         task = Path(f"/proc/self/task/{self._threads[place][0].native_id}")
         try:
             state, children = (

@@ -168,12 +168,12 @@ class App:
 
     @property
     def directory(self) -> Path:
-        """Return a temporary directory for the test. Each local node runs in a folder of it that has its name."""
+        """Return a temporary directory for the test. Each local node runs in a subfolder named after the node."""
         return self._session.directory
 
     @property
     def ca_file(self) -> str:
-        """Return the file of roots that the test's own client must trust on a link in `decrypt`."""
+        """Return the file of root certificates that the test's client must trust on a link listed in `decrypt`."""
         if not self._session.decryption:
             raise PlanError('ca_file exists only with a decrypted link, such as decrypt="client -> api"')
         return self._session.decryption.file_for_client
@@ -194,7 +194,7 @@ class App:
 
     @property
     def restarts(self) -> list[Facts]:
-        """Return {"node", "time_ns", "code"} for each time that a role with restart=True has ended by itself."""
+        """Return a dict with "node", "time_ns" and "code" for each spontaneous exit of a role with restart=True."""
         return list(getattr(self._session.cluster, "restarts", ()))
 
     @property
@@ -203,7 +203,7 @@ class App:
         return self._session.story()
 
     def node(self, name: str, *, direct: bool = False) -> Node:
-        """Return a node, or the first of a role. direct: with addresses that lead past all faults of links"""
+        """Return the node with this name, or a role's first node. direct: use addresses that bypass network faults"""
         cluster, name = self._session.cluster, self._steps.nodes(name)[0]
         if isinstance(cluster, Described):
             return cluster.node(name) if direct else cluster.for_clients(name)
@@ -213,7 +213,7 @@ class App:
         return Node(name, self.directory / name, book, book, role=self.roles[name])
 
     def address(self, name: str, port: str | None = None, *, direct: bool = False) -> Address:
-        """Return where the test reaches a node. port: its name; by default the first"""
+        """Return the address at which the test reaches a node. port: the port's name; by default the first port"""
         book = self.node(name, direct=direct).address
         if (port := port or next(iter(book), "")) not in book:
             raise PlanError(
@@ -234,7 +234,7 @@ class App:
             raise NotInTime(f"no node became leader within {within_s:g} s") from error.__cause__
 
     def output(self, name: str) -> str:
-        """Return what the nodes of this name have written, in all their starts."""
+        """Return the output of a node, or of all nodes of a role, including the output from before any restarts."""
         return "".join(self._session.loop.do(self._session.output(node)) for node in self._steps.nodes(name))
 
     def exchanges(self, since: int = 0) -> list[Seen]:
@@ -386,11 +386,11 @@ class App:
         return self.fault("pause", [name, *more] if more else name)
 
     def partition(self, a: Names, b: Names = "", **options: Any) -> Block:
-        """Cut the links between two ends, or between one and all other nodes."""
+        """Cut the links between `a` and `b`. Without `b`, cut the links between `a` and all other nodes."""
         return self.fault("partition", a, b, **options)
 
     def reset(self, a: Names, b: Names) -> int:
-        """Reset the connections between two ends now, and return their number. Raises NoEffect if none opens."""
+        """Reset the connections between `a` and `b` now, and return their number. Raises NoEffect if none opens."""
         __tracebackhide__ = True
         with OfSteps(
             self._session, f"reset {a} -> {b}", self._steps.of(self._nemesis("reset"), a, b, {})
@@ -420,7 +420,7 @@ def start_early(
 
 
 def cancel_early_start(app: App) -> None:
-    """End what `start_early` has started, unless `with` has taken it over."""
+    """Stop the roles that `start_early` has started, unless the app has since been entered with `with`."""
     early, app._early = app._early, None
     if early:
         early.loop.close()

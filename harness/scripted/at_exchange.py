@@ -30,15 +30,16 @@ ADVERTISE = "; a server that tells its clients where to connect must advertise {
 class Seen:
     """A request or a reply that reached a proxy.
 
-    index:  its place in the log. time_s: since the start. source, target: the caller and the server
-    label:  such as "BRPOP" or "BRPOP -> ok", without values. number: the same for a request and its reply
-    routine: whether it is a handshake or the like. fault: the one that hit it
+    index:  the position in the log. time_s: the time since the start. source, target: the caller and the server
+    label:  such as "BRPOP" or "BRPOP -> ok", without values. number: an id that a request and its reply share
+    routine: whether this is a handshake or a similar message. fault: the fault that hit this message
     harmless: whether this is a reply, and the server is known to have changed nothing
-    content:  a hash of the request, and of the reply if it is harmless
-    one_way: whether it is a request that gets no reply, or a message that the server pushed
-    error: the passing error that `error-reply` can give here. problem: why the traffic has no names, or no error
+    content:  a hash of the request. For a harmless reply, the hash also covers the reply
+    one_way: whether this is a request that gets no reply, or a message that the server pushed
+    error: the transient error that `error-reply` can inject here
+    problem: why the messages cannot be labelled, or why no error can be injected
     then_idle: whether this is a reply after which the connection stayed open, with no request in flight
-    note: what a Redis script does, if its text has passed a proxy
+    note: a description of a Redis script, if a proxy has seen the script's source
     """
 
     index: int
@@ -100,7 +101,7 @@ class Aim:
 
 
 def traps_of(session: Session) -> Traps:
-    """Return the cluster's traps for single exchanges. Raises PlanError if it has no proxies that name exchanges."""
+    """Return the cluster's `Traps`, which inject faults into single exchanges. Raises PlanError if it has none."""
     traps: Traps | None = getattr(session.cluster, "traps", None)
     if traps is None:
         raise PlanError(
@@ -147,7 +148,7 @@ class AtExchange(Block):
         self._following = self._session.loop.spawn(self._follow())
 
     async def _follow(self) -> str:
-        """Wait for the hit and for what follows from it. Return why the fault is not proven, or ""."""
+        """Wait for the fault to hit and for its consequences. Return why its effect is not proven, or "" if it is."""
         session, kind = self._session, self._aim.kind
         if not (hit := await self._traps.hit(self._number)):
             session.tell(f"{self._name} hit nothing")

@@ -18,10 +18,10 @@ from crosswind.nemesis.nemesis import Evidence, Step
 
 
 class Block(ABC):
-    """A fault for the time of a block.
+    """A fault that is active during a `with` block.
 
-    hit: after the block, what the fault has hit, or None. error: the passing error that `error-reply` gave
-    waited: whether the caller waited for a late reply, so that it was only slow
+    hit: what the fault hit, or None; read it after the block. error: the transient error that `error-reply` injected
+    waited: whether the caller kept waiting for a delayed reply, so that the fault only slowed the call
     """
 
     def __init__(self, session: Session, name: str) -> None:
@@ -41,7 +41,7 @@ class Block(ABC):
         """Reset the connection that the fault has left hanging, or deliver the reply that it still holds."""
 
     def is_silent(self) -> bool:
-        """Tell whether the fault still keeps a reply from an open connection."""
+        """Return whether the fault is still withholding a reply on an open connection."""
         return False
 
     def __enter__(self) -> Self:
@@ -77,7 +77,7 @@ class Block(ABC):
 
 
 class OfSteps(Block):
-    """A block that injects a nemesis' steps, as a run does. evidence: after the block, the proof of each step"""
+    """A block that injects a nemesis' steps, just like a run. evidence: each step's proof of effect, after the block"""
 
     def __init__(self, session: Session, name: str, steps: Sequence[Step]) -> None:
         super().__init__(session, name)
@@ -123,7 +123,7 @@ class OfSteps(Block):
         return unproven
 
     async def _all(self, steps: Sequence[Step]) -> list[Evidence]:
-        """Carry steps out at the same time, since replicas may be ready only together."""
+        """Run the steps concurrently, since a replica may become ready only when the other replicas run too."""
         acts = [self._session.loop.spawn(self._session.act(step)) for step in steps]
         await asyncio.gather(*acts, return_exceptions=True)
         evidence = [act.result() for act in acts]

@@ -1,4 +1,4 @@
-"""Makes the cluster of a scripted test, which is the one that a run would make."""
+"""Creates the cluster of a scripted test, in the same way as for `crosswind.run`."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def maker(
     store: bool,
     decrypt: Sequence[Pair] = (),
 ) -> Maker:
-    """Return what makes the system's cluster. Raises PlanError or ClusterError if this machine cannot run it."""
+    """Return a factory for the system's cluster. Raises PlanError or ClusterError if this machine cannot run it."""
     if type(nodes) is not int or not 1 <= nodes <= MOST_OF_A_ROLE:
         raise PlanError(f"nodes is {nodes!r}; expected a number from 1 to {MOST_OF_A_ROLE}")
     if system == ORCHESTRATOR:

@@ -1,4 +1,4 @@
-"""The log files and patterns of a scripted test's cluster. A run has the checker `logs` instead."""
+"""Searches the nodes' logs for error patterns in a scripted test. `crosswind.run` uses the checker `logs` instead."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from crosswind.system.spelling import warn
 
 
 class LogChecks:
-    """The checks of one cluster. They do nothing if its class names no logs."""
+    """The log checks of one cluster. They do nothing if the system's class declares no logs."""
 
     def __init__(self, cluster: object) -> None:
         self._logs = cluster.logs if isinstance(cluster, Described) and cluster.logs.facts() else None
         self._told: set[int | None] = set()
 
     async def matches(self, *, ended: bool = False) -> list[str]:
-        """Return a sentence for each line that is the first of its node to match a pattern; each only once."""
+        """Return a message for each node's first log line that matches a pattern. Skip matches returned before."""
         verdict = await self._verdict(ended)
         new = [it for it in (verdict.anomalies if verdict else ()) if it.time_ns not in self._told]
         self._told |= {it.time_ns for it in new}
         return [it.message for it in new]
 
     async def doubt(self) -> str:
-        """Return why the patterns could not be looked for, or "". Warn of lesser gaps."""
+        """Return why the logs could not be searched, or "" if they could. Emit warnings for smaller problems."""
         if (verdict := await self._verdict(ended=True)) is None:
             return ""
         warn(verdict.warnings)

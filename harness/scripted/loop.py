@@ -21,7 +21,7 @@ _TOLD = (ClusterError, PlanError, Crashed, NoEffect)
 class Loop:
     """An event loop that runs coroutines for other threads until it is closed.
 
-    last: what it runs on closing, after all other work is cancelled
+    last: an async function that the loop runs when it closes, after all other tasks are cancelled
     """
 
     def __init__(self, last: Callable[[], Awaitable[None]]) -> None:
@@ -49,14 +49,14 @@ class Loop:
             raise error.with_traceback(None) from None
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """Begin work that `close` cancels. Call it in the loop."""
+        """Start a task that `close` will cancel. Call this method only from the loop's thread."""
         task = asyncio.create_task(work)
         self._work.add(task)
         task.add_done_callback(self._work.discard)
         return task
 
     def close(self) -> None:
-        """Block until the loop has ended. It ends in order even if this call is interrupted."""
+        """Stop the loop, and block until it has ended. The loop shuts down cleanly even if this call is interrupted."""
         if self.is_open:
             self.is_open = False
             self._loop.call_soon_threadsafe(self._closing.set)

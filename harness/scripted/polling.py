@@ -1,13 +1,15 @@
-"""Tells when an actor only polls. It must then let the others go first, or a spin lock would never be freed.
+"""Detects when an actor is only polling. Other actors must then run first, or a spin lock would never be released.
 
-A function polls if it sleeps and asks the same a third time, and a worker if it polls again, with nothing changed.
-A write is a change even if it answers 0 or nil, unless it repeats one that did. Without a sleep it takes 13
-requests, or 31 that may write, and is a guess.
+A function is polling if it sleeps and sends the same request a third time while nothing has changed. A worker is
+polling if it asks for a job again while nothing has changed. A write counts as a change even if it returns 0 or nil,
+unless it repeats an earlier write with that result. Without a sleep, polling is only guessed: after 13 requests, or
+after 31 requests if they may be writes.
 
-Letting the others go first costs no switch. In another order the actor goes on until it gives up, and the others
-also go on before each of its last three requests. If it takes at most 10 more requests, or most of them differ,
-they go on after each. Nobody can see whether a poll that was cut off would have given up later, so that is a gap.
-So is a timeout of another actor that expires meanwhile.
+Running the other actors first does not count as a context switch. The search also tries an order in which the actor
+polls until it gives up, and orders in which the others run before each of its last three requests. If the actor sends
+at most 10 more requests, or if most of them differ, the search tries running the others after each request.
+An interrupted polling loop is a gap in coverage, since the actor might have given up later.
+It is also a gap if another actor times out during the loop.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ _BETWEEN = 3
 
 @dataclass(eq=False, slots=True)
 class Request:
-    """A request at the gate. facts: as the gate last told them. slept: whether it came after a pause"""
+    """A request that a proxy has intercepted.
+
+    facts: the proxy's latest report on the request. slept: whether the actor paused before sending it
+    """
 
     facts: Facts
     actor: str
@@ -48,7 +53,7 @@ class Request:
 
     @property
     def kind(self) -> tuple[object, ...]:
-        """Return what the requests of one poll have in common, even if they carry the time."""
+        """Return a key that is equal for all requests of one polling loop, even if they contain timestamps."""
         return self.facts["target"], self.facts["label"], *self.facts["touches"]
 
     @property
@@ -60,14 +65,14 @@ class Request:
 
     @property
     def has_changed(self) -> bool:
-        """Tell whether its answer shows that it changed data or freed locks."""
+        """Return whether the reply shows that the request changed data or released locks."""
         return not self.is_fruitless
 
     def is_news_to(self, actor: str) -> bool:
-        """Tell whether this request may have changed the answer to an actor's poll.
+        """Return whether this request may have changed the result that `actor` is polling for.
 
-        A write that answers 0 or nil may have changed data, as HSET does. Only its repeats are taken to have failed,
-        since two actors that try for one lock would otherwise wake each other forever.
+        A write that returns 0 or nil may still have changed data; HSET is an example. If it is repeated, the repeats
+        count as failed attempts. Otherwise two actors that compete for one lock would wake each other forever.
         """
         if self.has_changed:
             return True
@@ -91,9 +96,9 @@ def repeated(request: Request, taken: Sequence[Request], *, is_function: bool) -
 
 
 def function_polls(request: Request, taken: Sequence[Request], *, is_alone: bool) -> bool:
-    """Tell whether a function is polling, that is, repeats a request while nothing has changed.
+    """Return whether a function is polling, which means that it repeats a request while nothing has changed.
 
-    is_alone: no other actor is under way, so the function is unlikely to be waiting for one
+    is_alone: whether no other actor is active. The function is then unlikely to be waiting for another actor
     """
     same = between = 0
     for earlier in reversed(taken):

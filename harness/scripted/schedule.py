@@ -1,19 +1,19 @@
 """Runs the actors of `together` one step at a time, in a given order.
 
-A step is a request that the proxies hold (clusters/proxies/gate.py). Only one actor moves at a time, so a new request
-belongs to the actor that moved last, whichever connection it comes on.
+A step is a request that the proxies hold (clusters/proxies/gate.py). Only one actor runs at a time, so a new request
+belongs to the actor that ran last, whichever connection it arrives on.
 
-A reply is a step of its own if it is slow, or if its request to Redis or PostgreSQL has woken a worker, which may
-be faster. After each step, the schedule waits until the databases have answered and all threads of the test and of
-the roles sleep. Then each actor has its next step, has ended, or waits:
+A reply is a separate step in two cases: if it is slow, or if its request to Redis or PostgreSQL woke a worker, which
+may act before the reply arrives. After each step, the schedule waits until the databases have answered and all threads
+of the test and of the roles sleep. Then each actor has its next step ready, has ended, or is waiting:
 
 - for a lock in PostgreSQL, if pg_blocking_pids names another connection through the proxies;
-- for a lock in MySQL or MariaDB, if InnoDB's status or the process list says so. If a server refuses to tell, each
-  wait of 0.5 s is a guess;
+- for a lock in MySQL or MariaDB, if InnoDB's status or the process list says so. If a server refuses these queries,
+  a lock wait is guessed after 0.5 s;
 - in a blocking command of Redis, if no reply has come after two pings;
 - by polling (polling.py);
-- in time.sleep, if the kernel says so for the thread of a plain function, for up to 10 s;
-- for anything else. That is a guess, made after 0.25 s, or after 3 s for a slow statement.
+- in time.sleep, for up to 10 s, if the kernel reports this for the thread of a sync function;
+- for anything else. This is guessed after 0.25 s, or after 3 s for a slow statement.
 """
 
 from __future__ import annotations
@@ -46,13 +46,15 @@ _MULTIPLEXED = ("http2", "grpc", "amqp", "kafka")
 
 @dataclass(slots=True)
 class Choice:
-    """A moment at which one of several actors could go on.
+    """A scheduling decision: which of several actors takes the next step.
 
-    ready: those actors. running: the one that moved last, if it is among them. request: the step that was taken
-    alike: those left out of `ready`, since an equal function has not started either
-    poll: the actor that moved last, its code and its request, if it lets the others go first since it polls
-    polls: with the mark TO_ITS_END, the labels of the steps that this turn took. is_endless: whether it was cut off
-    is_varied: whether most of those steps differed, as in a throttled import and unlike in a retry
+    ready: the actors that could take a step. running: the actor that ran last, if it is ready
+    request: the request of the chosen step
+    alike: the actors omitted from `ready` because an identical function has not started yet either
+    poll: (actor, id of its code, request label) if the previous actor is polling and so lets the others run first
+    polls: the labels of the steps taken, if the mark TO_ITS_END let the actor poll until it gives up
+    is_endless: whether that polling loop had to be interrupted
+    is_varied: whether most of the loop's steps differed. This is true for a throttled import, but not for a retry
     """
 
     actor: str
@@ -83,12 +85,12 @@ class Choice:
 
 @dataclass(slots=True)
 class Trace:
-    """What happened in the calls of `together` within one order.
+    """A record of the calls of `together` that ran under one order.
 
-    doubts: sentences on guesses, and on orders that cannot be tried. left: whether the order could not be followed
-    deadlock: its waits. longest_hold_s: how long a request was held at most
-    hit_at: the number of choices before the last fault had hit. is_lifted: whether a fault has ended the holding
-    idle: the nodes and labels of the polls of workers that have no job
+    doubts: warnings about guesses, and about orders that cannot be tried. left: whether the run deviated from the order
+    deadlock: a description of the deadlock, if any. longest_hold_s: the longest time that a request was held
+    hit_at: the number of choices made before the last fault hit. is_lifted: whether a fault let the actors run freely
+    idle: (node, request label) for the polls of workers that have no job
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -106,10 +108,10 @@ class Trace:
 
 @dataclass(frozen=True, slots=True)
 class Stage:
-    """What a schedule acts on.
+    """The callbacks and the cluster data that a `Schedule` needs.
 
-    advance: as Tapping.advance. start, is_in_sleep: of a function's place. roles: {node: its role}
-    alike: for each function, the place of the first that equals it. workers: the nodes without a port
+    advance: see Tapping.advance. start, is_in_sleep: take a function's position in the call. roles: {node: role}
+    alike: for each function, the position of the first identical function. workers: the nodes without a port
     """
 
     advance: Callable[[list[int], bool, float], Facts]
@@ -122,7 +124,7 @@ class Stage:
 
 
 class Schedule:
-    """One call of `together`. It follows `order`, and then keeps each actor going for as long as it can."""
+    """Schedules one call of `together`. After the steps in `order`, each actor runs for as long as it can."""
 
     def __init__(self, stage: Stage, order: deque[str], trace: Trace) -> None:
         self._stage, self._order, self._trace = stage, order, trace
@@ -170,7 +172,7 @@ class Schedule:
     # Choosing.
 
     def _able(self) -> list[str]:
-        """Return the actors that have a step, functions first."""
+        """Return the actors that can take a step now. The test's functions come before the nodes."""
         actors = [*self._functions, *sorted(self._nodes.values())]
         return [it for it in actors if self._next(it) or (it in self._functions and it not in self._started)]
 
@@ -199,7 +201,7 @@ class Schedule:
         return max((at for at, it in enumerate(self._taken) if it.actor == actor), default=-1)
 
     def _polls(self, actor: str) -> bool:
-        """Tell whether an actor only asks again, with nothing changed since. It then lets the others go first."""
+        """Return whether an actor repeats a request although nothing has changed. If so, other actors run first."""
         request = self._next(actor)
         if request is None or request.is_kept:
             return False
@@ -254,7 +256,7 @@ class Schedule:
         return {it.actor for it in answered if it.is_kept and it.is_slow}
 
     def _go(self, choice: Choice, step: Step, able: list[str]) -> None:
-        """Take the chosen step in the way that its mark says."""
+        """Take the chosen step. `choice.mark` may ask for a simultaneous step, a slow reply or a whole polling loop."""
         following = split_turn(self._order[0])[0] if self._order else ""
         has_partner = following in able and following != choice.actor and not self._joined
         if not (request := choice.request):
@@ -341,7 +343,7 @@ class Schedule:
     # Waiting.
 
     def _await_workers(self) -> None:
-        """Let each worker come to its wait for a job, or to the start of its next poll."""
+        """Run each worker until it blocks waiting for a job, or is about to poll again."""
         self._rest()
         for _ in range(50):
             if not (held := [number for number, it in self._open.items() if it.state == "held"]):
@@ -360,9 +362,9 @@ class Schedule:
             self._note_job_poll(request)
 
     def _await_jobs(self, workers: set[str]) -> None:
-        """Wait for the first request of each of these waiting workers that has just got a job.
+        """Wait until each of the given workers, which have just received a job, sends its first request.
 
-        Sleeping threads do not prove that none will come: the worker may pause, or its bytes may be in the kernel.
+        A request may still come even if all threads sleep: the worker may pause, or its data may be in a kernel buffer.
         """
         until_s = time.monotonic() + PATIENCE_S
         while not self.is_stopped and time.monotonic() < until_s:

@@ -36,13 +36,13 @@ _HEADING = "what Crosswind did"
 
 
 class Session:
-    """One cluster. Its coroutines run in `loop`.
+    """The cluster of a scripted test. Its coroutines run in `loop`.
 
-    own_faults: {name: nemesis} of users' own. reviving: {a block: the crashed node that it starts again}
-    delaying:   {a block: the caller that waits for its late reply}
-    holding:    {a block: tells whether its late reply is still held, which it may be after the caller has given up}
-    restarted_s: when the last server that `restart` has killed was ready again; infinite until it is
-    unused:     {a block or a check that the test has made but not begun: what to say about it}
+    own_faults: {name: user-defined nemesis}. reviving: {fault block: the crashed node that the block is restarting}
+    delaying:   {fault block: the caller that is waiting for the delayed reply}
+    holding:    {fault block: a function that returns whether the reply is still held, even if the caller gave up}
+    restarted_s: when the last server killed by `restart` became ready again; infinite while it is not ready
+    unused:     {block or check that the test created but never started: the error message for it}
     """
 
     def __init__(self, system: Any, seed: int) -> None:
@@ -122,7 +122,7 @@ class Session:
             await self.cluster.recover(lambda: in_force(self.cluster).silenced)
 
     async def check(self) -> None:
-        """Raise Crashed, once for each node that has ended unasked, or ClusterError if the cluster has failed."""
+        """Raise Crashed if a node exited unexpectedly since the last check, or ClusterError if the cluster failed."""
         if self._failure is not None and self._failure.done():
             raise self._failure.result()
         exits, self._exits_told = self.cluster.exits[self._exits_told :], len(self.cluster.exits)
@@ -151,12 +151,12 @@ class Session:
             raise NoEffect(said)
 
     async def hear_exits(self) -> None:
-        """Wait until the session knows of every exit and kill that the test can have noticed."""
+        """Wait until the session has recorded every process exit that the test could already have noticed."""
         if isinstance(self.cluster, Roles):
             await self.cluster.hear_exits()
 
     async def starting(self) -> list[str]:
-        """Return the nodes that are being started again. Raises as `check` does."""
+        """Return the nodes that are restarting. Raises the same errors as `check`."""
         await self.check()
         # During a fault, a role may end again and again.
         restarted = (
@@ -210,7 +210,7 @@ class Session:
         return [f"{at_s - self.began_s:7.2f} s  {text}" for at_s, text in sorted(self._events + ended)]
 
     def explain(self, error: BaseException) -> None:
-        """Add the faults so far and the nodes' last lines to an error, in place of an earlier such note."""
+        """Add a note to `error` with the faults so far and the nodes' last output. Replace the previous such note."""
         said = [f"{_HEADING} (seed {self._seed}):", *self.story()[-STORY_LINES:]]
         if not isinstance(error, (NoEffect, Crashed)):
             said += [node + lines for node in self.cluster.nodes if (lines := self._last_lines(node))]

@@ -1,4 +1,4 @@
-"""Turns the faults that a script names into steps, as a schedule has them."""
+"""Converts the faults of a scripted test into the `Step` objects that schedules use."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Steps:
         self.roles = {name: cluster.roles.get(name, name) for name in everything}
 
     def nodes(self, names: Names) -> list[str]:
-        """Return the nodes of these roles, and those of these names."""
+        """Return the nodes that `names` selects. Each name is either a role or a node."""
         found: list[str] = []
         for name in _listed(names):
             nodes = [node for node, role in self.roles.items() if name in (node, role)]
@@ -70,7 +70,11 @@ class Steps:
         ]
 
     def of(self, nemesis: Nemesis, source: Names, target: Names, options: Mapping[str, Any]) -> list[Step]:
-        """Return the steps of a fault: between two ends, at some nodes, or wherever a run might inject it."""
+        """Return the steps that inject a fault. `source` and `target` select where it hits.
+
+        With both, the fault hits the links between them. With only `source`, it hits those nodes.
+        With neither, the location is chosen at random, as in a run.
+        """
         name, options = nemesis.name, dict(options)
         if nemesis.needs & _OF_DISKS and not self._disks:
             raise PlanError(f"{name} needs disks that can fail; use crosswind.start(…, disks=True)")

@@ -25,7 +25,7 @@ from crosswind.reports.exploration.order import parse_order, split_turn
 
 
 class Together:
-    """The calls of `together` on one system. order: the block that they are in. calls: how many there were"""
+    """Runs the calls of `together` for one system. order: the active `in_order` block. calls: the number of calls"""
 
     def __init__(self, session: Session) -> None:
         self.session, self.calls = session, 0
@@ -49,7 +49,7 @@ class Together:
             self.actors.close()
 
     def call(self, functions: Sequence[Function]) -> Any:
-        """Return the functions' results; within a running event loop, a coroutine that does."""
+        """Run the functions concurrently, and return their results. In a running event loop, return an awaitable."""
         __tracebackhide__ = True
         _check(functions)
         try:
@@ -100,7 +100,7 @@ class Together:
 
 
 class InOrder(Block):
-    """An order for the steps of `together`, for the time of a block. trace: what happened"""
+    """A `with` block in which the steps of `together` run in a given order. trace: the record of those steps"""
 
     def __init__(self, together: Together, order: str) -> None:
         cluster = together.session.cluster

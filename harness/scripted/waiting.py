@@ -1,4 +1,4 @@
-"""Checks that are repeated: until they are true, or as long as they must stay true."""
+"""Repeated checks: wait until a condition becomes true, or verify that it stays true for some time."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.05
 
 
 class Waiting:
-    """One repeated check. The time in which a node starts again, or waits for a late reply, does not count,
-    up to the system's start_s.
+    """A check that is repeated until a time limit.
 
-    stays: whether the check must be true all the time, or only once
+    Time in which a node restarts or waits for a delayed reply extends the limit, by at most the system's start_s.
+    stays: whether the check must be true all the time. Otherwise it must be true only once
     """
 
     def __init__(self, check: Check, limit_s: float, session: Session | None, *, stays: bool) -> None:
@@ -37,7 +37,7 @@ class Waiting:
         self._place = f"{Path(caller.f_code.co_filename).name}:{caller.f_lineno}"
 
     def run(self) -> Any:
-        """Return the check's last answer; for an async check, a coroutine that does."""
+        """Repeat the check, and return its last result. For an async check, return an awaitable instead."""
         __tracebackhide__ = True
         while not inspect.isawaitable(answer := self._ask()):
             if self._is_over(answer):
@@ -126,7 +126,7 @@ class Waiting:
         return self._session.restarted_s > self._asked_s
 
     def _passed_s(self) -> float:
-        """Return how long the wait had lasted at the last call of the check, without the time that is excused."""
+        """Return the seconds from the start to the latest check, minus the time for restarts and delayed replies."""
         __tracebackhide__ = True
         if (session := self._session) and (session.loop.do(session.starting()) or self._is_delayed(session)):
             self._excused_s = min(session.start_s, self._excused_s + time.monotonic() - self._looked_s)

@@ -26,8 +26,10 @@ class Tally:
 
 
 def campaigns(names: Sequence[str], count: int, seeds: int, first_seed: int) -> bool:
-    """Run the campaigns; print a line for each run and a table at the end. Return whether every mutant was
-    found in nine tenths of its campaigns."""
+    """Run `count` campaigns for each planted bug. Print a line for each run, and a table at the end.
+
+    Return whether every bug was found in at least 90% of its campaigns.
+    """
     tallies = [_tally(MUTANTS[name], count, seeds, first_seed) for name in names]
     print(_table(tallies, seeds))
     return all(len(tally.seeds) >= 0.9 * tally.campaigns for tally in tallies)

@@ -55,7 +55,7 @@ def processes(jobs: int) -> Iterator[tuple[Executor, int]]:
 
 @contextmanager
 def threads(jobs: int) -> Iterator[tuple[Executor, int]]:
-    """Yield a pool of threads, for tasks that wait for a process of their own and watch `is_abandoned`."""
+    """Yield a thread pool. It is meant for tasks that wait for a subprocess and regularly check `is_abandoned`."""
     closed = threading.Event()
     with ThreadPoolExecutor(jobs, initializer=lambda: setattr(_THREAD, "closed", closed)) as workers:
         try:

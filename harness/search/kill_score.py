@@ -23,7 +23,10 @@ SOON_S = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """One search for a bug. seeds: how many it tried. by: {"checker: kind": findings}, empty if not found"""
+    """The result of one search for a bug.
+
+    seeds: the number of seeds tried. by: {"checker: kind of violation": count}; empty if the bug was not found
+    """
 
     found: bool
     seeds: int
@@ -33,7 +36,7 @@ class Search:
 
 @dataclass
 class Score:
-    """All searches for one bug. inside: with all checks; clients: with the clients' history alone."""
+    """All searches for one bug. inside: searches with all checks. clients: searches that check only client histories"""
 
     mutant: Mutant
     inside: list[Search] = field(default_factory=list)
@@ -67,7 +70,7 @@ class Score:
 
 @dataclass(frozen=True, slots=True)
 class Effort:
-    """How long to search. repeats: searches for each bug; limit_s: CPU seconds of one search."""
+    """How long to search. repeats: the number of searches per bug. limit_s: the CPU time limit of one search"""
 
     repeats: int = 5
     limit_s: float = 60.0
@@ -168,7 +171,7 @@ Written by `{command}` on {date}; {cpu}, {count} processors, load {load:.1f}, {p
 
 
 def page(scores: Sequence[Score], command: str) -> str:
-    """Return the track record as a Markdown page."""
+    """Format the scores of all planted bugs as a Markdown page."""
     host = host_facts()
     searches = max((len(one.inside) for one in scores), default=0)
     client_searches = max((len(one.clients) for one in scores), default=0)

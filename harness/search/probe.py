@@ -1,4 +1,4 @@
-"""One simulated run, judged in memory and not saved. Sweeps, mutants and shrinking are made of these."""
+"""Makes one simulated run and judges it in memory, without saving it. Used by sweeps, mutant searches and shrinking."""
 
 from __future__ import annotations
 
@@ -47,10 +47,10 @@ class Finding:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The result of one run.
+    """The result of one simulated run.
 
-    vacuous: why it could not have shown a violation; "" if it could
-    invoked, ok: {kind of operation: how many the clients invoked, and how many of them succeeded}
+    vacuous: the reason why the run could not have revealed a violation, or "" if it could have
+    invoked, ok: the number of invoked operations and of successful operations, by kind of operation
     """
 
     plan: Plan
@@ -78,12 +78,12 @@ def probe(
     to_the_end: bool = False,
     until_s: float | None = None,
 ) -> Probe:
-    """Run a plan in the simulator.
+    """Run a plan in the simulator. Raises OutOfTimeError if the run is stopped at `until_s`.
 
-    schedule, tuning: instead of those that the plan draws
-    inside: check every step, not only the clients' history. to_the_end: go on after the first violation
-    until_s: wall-clock time (time.time()) at which the run is stopped
-    Raises OutOfTimeError.
+    schedule, tuning: override the values that the plan would generate from its seed
+    inside: check the nodes at every step, not only the clients' history
+    to_the_end: continue after the first violation
+    until_s: the wall-clock time (time.time()) at which to stop the run
     """
     began_s = time.process_time()
     clock = VirtualClock()
@@ -132,7 +132,7 @@ def probe(
 
 
 def _without_end(error: BaseException) -> Finding | None:
-    """Return the finding for a run that had to be stopped, None for any other error."""
+    """Return a finding if `error` means that the simulation would never end. Otherwise return None."""
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_without_end, error.exceptions)), None)
     if isinstance(error, StormError):
@@ -191,7 +191,7 @@ def _offline(trial: Trial) -> list[str]:
 
 
 def _reason(trial: Trial) -> str:
-    """Name the node that is behind, and the first error with which it ended, if it did."""
+    """Describe the nodes that lag behind or do not answer. For each node that exited, add its first error."""
     status = trial.watch.status if trial.watch is not None else {}
     committed = max((int(answer["commit_index"]) for answer in status.values()), default=0)
     errors = {exit_["node"]: exit_ for exit_ in reversed(trial.facts["exits"])}

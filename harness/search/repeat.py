@@ -45,7 +45,7 @@ class OnProcesses:
 
 
 def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
-    """Shrink with real runs, keep the smallest that shows the violation, and say what is left."""
+    """Shrink a failing run on real processes. Save the smallest run that still fails, and return a summary of it."""
     with temporary() as scratch:
         repeat = OnProcesses(Path(scratch))
         shrunk = shrink(was, limit_s, repeat, time.monotonic)
@@ -60,7 +60,7 @@ def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
 
 
 def shrink_result(result: Result) -> str:
-    """Shrink a run that has just failed, with the objects of its test; say what is left."""
+    """Shrink a run that has just failed, reusing the objects that its test passed in. Return a summary."""
     try:
         return shrink_on_processes(Saved(replace(result.plan, schedule=None), result.schedule, None, "", ()))
     except CannotShrinkError as error:

@@ -29,7 +29,7 @@ WHAT = {
 
 
 class PartedError(Exception):
-    """The run took other steps this time; the message names the first."""
+    """The replay diverged from the saved run. The message names the first step that differs."""
 
 
 def replay(path: Path, runs: Path = RUNS) -> Result:
@@ -43,11 +43,11 @@ def replay(path: Path, runs: Path = RUNS) -> Result:
 
 
 def found_again(text: str, seeds: int = SEEDS) -> Probe:
-    """Repeat what `crosswind shrink` wrote, with its own seed and the seeds after it. If the system's timing
-    has changed, one seed may no longer show a bug that is still there.
+    """Replay the output of `crosswind shrink` with its saved seed, and then with the following seeds.
 
-    Returns the first run that shows the same kind of violation, else the first that shows another, else the
-    first. Raises RecordError.
+    Several seeds are needed: after a change to the system's timing, one seed may miss a bug that still exists.
+    Return the first run with the same kind of violation. If there is none, return the first run with any violation,
+    or else the first run. Raises RecordError.
     """
     was = saved.of_json(text, "this schedule")
     best: Probe | None = None

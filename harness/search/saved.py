@@ -1,4 +1,4 @@
-"""Read a saved run back as the data that decides it, to replay or shrink it."""
+"""Load the inputs of a saved run, such as its plan and schedule, in order to replay or shrink it."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Saved:
 def of_run(path: Path, *, simulated: bool = True) -> Saved:
     """Read a run directory. Raises RecordError unless it holds a run of this version.
 
-    simulated: also raise it unless the run is a simulated one
+    simulated: if true, also raise RecordError for a run on real processes
     """
     run = load_run(path)
     expect_loadable(run)

@@ -52,8 +52,9 @@ class Shrunk:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """The violations of a run. kinds: the first one first. trace_hash: "" on real processes
+    """The violations that a run showed.
 
+    kinds: the kinds of violation, starting with the first found. trace_hash: "" for a run on real processes
     blamed: the number of the fault that is the likeliest cause, if that is known
     """
 
@@ -213,7 +214,7 @@ def _is_noise(fault: Fault) -> bool:
 
 
 def without_a_piece(faults: Sequence[Fault], pieces: int) -> Iterator[list[Fault]]:
-    """Split the faults into pieces, and yield what is left without each."""
+    """Split `faults` into chunks. For each chunk, yield a copy of the list without that chunk."""
     size = -(-len(faults) // pieces)
     for start in range(0, len(faults), size):
         yield [*faults[:start], *faults[start + size :]]

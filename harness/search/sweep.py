@@ -1,4 +1,4 @@
-"""Sweeps: many seeds in the simulator, counted by what they show."""
+"""Sweeps: run the simulator with many seeds, and count the results."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ _ALONE = threading.Lock()
 class Campaign:
     """The options of a sweep.
 
-    first, seeds: the seeds. workloads: the seeds take turns with them
-    nodes: voters; None: 3, and 5 for some of the seeds. limit_s: of wall-clock time, or None
-    count_all: go on after the first violation. inside: check every step, not only the clients' history
+    first, seeds: the first seed and the number of seeds. workloads: assigned to the seeds round-robin
+    nodes: the number of voting nodes. None means 3, or 5 for some seeds. limit_s: the wall-clock limit, or None
+    count_all: continue after the first violation. inside: check the nodes at every step, not only the clients' history
     """
 
     first: int = 1
@@ -68,7 +68,10 @@ class Campaign:
 
 @dataclass
 class Tally:
-    """The results of a sweep so far. wall_s: since it began. workloads: those of the runs that were not vacuous"""
+    """The results of a sweep so far.
+
+    wall_s: the elapsed wall-clock time. workloads: the workloads of the runs that could have revealed a violation
+    """
 
     probes: int = 0
     simulated_s: float = 0.0
@@ -103,7 +106,7 @@ class Tally:
 
     @property
     def never_ok(self) -> dict[str, int]:
-        """Return {kind of operation that was invoked often and never succeeded: how often}."""
+        """Return {kind of operation: number of calls} for the kinds that were called often but never succeeded."""
         return {f: n for f, n in sorted(self.invoked.items()) if n >= MANY and not self.ok[f]}
 
     @property
@@ -177,9 +180,9 @@ class _Sweep:
 
 
 def probe_all(campaign: Campaign, seeds: Sequence[int], until_s: float | None = None) -> list[Probe]:
-    """Run the seeds in order, up to the first violation unless the campaign counts all.
+    """Run the seeds in order. Stop at the first violation, unless `campaign.count_all` is set.
 
-    until_s: wall-clock time (time.time()) at which to stop; the run that is under way then does not count
+    until_s: the wall-clock time (time.time()) at which to stop. A run that is interrupted then does not count
     """
     probes: list[Probe] = []
     with _ALONE:

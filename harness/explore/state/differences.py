@@ -26,9 +26,9 @@ _MOST_VALUES, _MOST_CHARACTERS = 16, 60
 
 @dataclass(frozen=True)
 class Difference:
-    """One way in which a table is not as expected.
+    """One difference between the actual and the expected rows of a table.
 
-    count: of how many rows this holds. paths: the columns that differ, if the kind is "different"
+    count: the number of rows with this difference. paths: the columns that differ, if the kind is "different"
     """
 
     table: str
@@ -39,7 +39,7 @@ class Difference:
     paths: tuple[str, ...] = ()
 
     def __str__(self) -> str:
-        """Return a clause without values, which is the same in each run."""
+        """Describe the difference without row values, so that the text is the same in every run."""
         fact = self.got or self.wanted
         assert fact
         if self.kind == "different":
@@ -65,7 +65,7 @@ class Difference:
 
 
 def differences(got: View, wanted: View) -> list[Difference]:
-    """Return how a view differs from the wanted one. An unexpected row is paired with the nearest missing one."""
+    """Return the differences between `got` and `wanted`. Pair each unexpected row with the most similar missing row."""
     missing, found = wanted - got, []
     for fact, surplus in sorted((got - wanted).items(), key=lambda it: _order(it[0])):
         count = surplus
@@ -85,9 +85,9 @@ def differences(got: View, wanted: View) -> list[Difference]:
 
 
 def show(fact: Fact, first: Collection[str] = ()) -> str:
-    """Return a fact as one line without secrets, such as "update id=1, balance=90 (was 100)".
+    """Format a row change as one line without secrets, such as "update id=1, balance=90 (was 100)".
 
-    first: the paths to begin with
+    first: the columns or JSON paths to show first
     """
     old, new = dict(leaves(fact.change.old)), dict(leaves(fact.change.new))
     is_update, row, said = bool(old and new), old | new, []

@@ -1,4 +1,4 @@
-"""The trackers of what is kept in files: the calls that a stub has noted, and a folder of the commands."""
+"""Trackers for state that is stored in files: a stub server's call log, and the folder that commands use."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from crosswind.harness.explore.state.tracker import Change, Delta, Store, StoreE
 
 
 class Calls:
-    """The calls to a stub as a table. Equal calls with one Idempotency-Key count once, as at a real provider."""
+    """Tracks a stub's calls as table rows. Like a real API, it counts equal calls with one Idempotency-Key once."""
 
     def __init__(self, store: Store) -> None:
         if store.file is None:
@@ -39,7 +39,7 @@ class Calls:
 
 
 class Folder:
-    """The files of a folder, such as cookie jars. They are reset, but not judged. Folders and links in it stay."""
+    """Tracks a folder's files, such as cookie jars. They are reset but not judged. Subfolders and symlinks are kept."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

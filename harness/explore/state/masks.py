@@ -1,4 +1,4 @@
-"""Learns which values vary between equal runs, and turns a state into facts that can be compared without them."""
+"""Learns which values vary between identical runs, and masks those values so that states can be compared."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Fact:
     """A row change in which the values that vary between runs are masked.
 
     kind:   "touch" means an update that changes only timestamps
-    values: (path, masked text) of a new row, or of what an update has changed
+    values: (path, masked text) for each value of a new row, or for each value that an update changed
     """
 
     table: str
@@ -50,9 +50,9 @@ View = Counter[Fact]
 
 
 class Masks:
-    """What varies between equal runs, for each column and each path into a column's JSON.
+    """The masks that hide values which vary between identical runs. There is one per column or JSON path in a column.
 
-    An updated row has masks of its own, since one column may hold a random value in one row and a sum in the next.
+    Each updated row has separate masks, since a column may hold a random value in one row and a sum in another.
     """
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class Masks:
         self._now = time.time()
 
     def learn(self, states: Sequence[State]) -> None:
-        """Mask as little as makes the values of these states equal. A missing row or a NULL is never masked."""
+        """Add the minimum masking that makes the values in `states` equal. A missing row or a NULL is never masked."""
         if len(states) > 1:
             self._chosen |= set.intersection(*map(self._whole_minutes, states))
         paths = [{(it.table, path) for it in self.view(state) for path, _ in it.values} for state in states]
@@ -109,7 +109,7 @@ class Masks:
         return Fact(table, "update" if others else "touch", change.key, values, change)
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
-        """Tell whether a timestamp has advanced to the present, or within the same day."""
+        """Return whether timestamp `new` is not before `old`, and is either about now or on the same day as `old`."""
         before, after = TIME.fullmatch(old or ""), TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False
@@ -143,7 +143,7 @@ class Masks:
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
     def _whole_minutes(self, state: State) -> set[str]:
-        """Return the times that were chosen, such as an appointment's: whole minutes that are far from the present."""
+        """Return the timestamps that look hand-picked, like appointments: whole minutes that are far from now."""
         times = (it for change in state for _, leaf in leaves(change.new) for it in TIME.finditer(leaf or ""))
         return {
             it[0]
@@ -162,7 +162,7 @@ def _seconds(found: re.Match[str]) -> float | None:
 
 
 def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:
-    """Yield (path, text or None) for each value of a row. JSON is opened, also within a text."""
+    """Yield (path, text or None) for each value in a row. Descend into JSON values, even if stored as strings."""
     if isinstance(value, str) and value.lstrip()[:1] in ("[", "{"):
         try:
             value = json.loads(value, parse_float=str, parse_int=str)
@@ -176,7 +176,7 @@ def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:
 
 
 def without_tokens(text: str, by: str = "*") -> str:
-    """Replace UUIDs, and long words that are not made of plain words."""
+    """Replace UUIDs and other long, random-looking tokens in `text` with the placeholder `by`."""
 
     def replace(found: re.Match[str]) -> str:
         first = _FIRST_WORDS.match(found[0])

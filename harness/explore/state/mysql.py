@@ -1,9 +1,9 @@
-"""Tracks a MySQL or MariaDB server.
+"""Tracks changes to the data in a MySQL or MariaDB server.
 
-All rows are read once. From then on, triggers note the keys of changed rows, and only those are read again. Each
-table has a log of its own in the database `crosswind`, without an index, so writers never wait for each other there.
-No trigger fires for TRUNCATE or for the cascade of a foreign key, so both are looked for. A table that cannot have
-our triggers is read whole if its checksum has changed.
+All rows are read once. After that, triggers log the keys of changed rows, and only those rows are read again. Each
+table has its own log in the database `crosswind`. The log has no index, so writers never block each other on it.
+TRUNCATE and foreign key cascades fire no triggers, so they are detected separately. If a table cannot have
+our triggers, it is read in full whenever its checksum changes.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class _Column:
         return any(it in self.kind for it in _BINARY)
 
     def exact(self, prefix: str = "") -> str:
-        """Return the expression of its value as bytes. The text of a FLOAT would be rounded."""
+        """Return an SQL expression for the column's exact value as bytes. A FLOAT read as text would be rounded."""
         value = prefix + _name(self.name) + (" + 0e0" if self.kind == "float" else "")
         return f"cast({value if self.is_binary else f'convert({value} using utf8mb4)'} as binary)"
 
@@ -74,8 +74,8 @@ class _Column:
 class _Table:
     """A tracked table.
 
-    rows: {locator: the rows that have it}. A row's locator (`place`) holds its values in the columns that are used to
-        find it. These are the primary key's columns if the table has a primary key
+    rows: the table's rows, grouped by lookup key. The lookup key (`place` in the code) is a row's values in the
+        columns that are used to find the row. If the table has a primary key, these are its columns
     """
 
     label: str
@@ -331,7 +331,7 @@ class Server:
 
     @contextmanager
     def _without_triggers(self, tables: Collection[str]) -> Iterator[None]:
-        """Drop the application's triggers on some tables for the time of a block. MySQL cannot turn them off."""
+        """Drop the application's triggers on `tables`, and recreate them after the block. MySQL cannot disable them."""
         for schema, trigger, table in self._triggers("not like") if tables else ():
             if _name(schema, table) in tables:
                 _, mode, statement, *_ = self._texts(f"show create trigger {_name(schema, trigger)}")[0]

@@ -1,9 +1,9 @@
-"""Tracks a database of PostgreSQL.
+"""Tracks changes to the data in a PostgreSQL database.
 
-Triggers append each row that a table gains or loses to a log, within the application's transaction. The log has no
-index and no sequence, so writers never wait for each other there, and `lastval()` stays as it was. It lives in
-information_schema, which applications leave out when they list their tables. A table without our triggers is read
-whole: one that was created later, or an unlogged one, which a crash empties without a trigger.
+Triggers append each added or removed row to a log, within the application's transaction. The log has no index and
+no sequence, so writers never block each other on it, and `lastval()` is not affected. The log is stored in
+information_schema, which applications skip when they list their tables. Tables without our triggers are read in full.
+These are tables that were created later, and unlogged tables, which a crash empties without firing a trigger.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class _Table:
 
 
 def databases(store: Store, prefix: str, remarks: Remarks) -> list[Database]:
-    """Return a tracker for each database. Tables have their database's name only if several databases have tables."""
+    """Return a tracker for each database. If several databases have tables, table names include the database name."""
     try:
         with closing(Connection(store, store.database or "postgres", _SESSION)) as connection:
             names = [name for (name,) in connection.query(_DATABASES)]

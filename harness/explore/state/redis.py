@@ -1,7 +1,7 @@
-"""Tracks a Redis server.
+"""Tracks changes to the data in a Redis server.
 
-All keys are read once. From then on the server names those that change, as it does for a client's cache, which needs
-no setting. After a flush, a swap of databases or a restart, all keys are read again.
+All keys are read once. After that, the server reports changed keys through CLIENT TRACKING, which needs no server
+configuration. After a flush, a swap of databases or a restart, all keys are read again.
 """
 
 from __future__ import annotations

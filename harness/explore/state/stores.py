@@ -26,9 +26,9 @@ _SESSION_ID = re.compile(r"[\w-]{16,}")
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The contents of the stores at one moment, kept as differences from when tracking began.
+    """The contents of the stores at one moment, stored as differences from their initial contents.
 
-    state: the same differences, as changes of rows
+    state: the same differences, converted to row changes
     """
 
     deltas: tuple[Delta, ...] = field(repr=False)
@@ -69,7 +69,7 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
 
 
 def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
-    """Return a gap for each ready-made role or service of a Compose file that keeps data which `Stores` cannot read."""
+    """Return a coverage warning for each built-in server role or Compose service whose data `Stores` cannot read."""
     if stack := _stack(app):
         return [*stack.gaps]
     unread = (name for name, role in _roles(app, skip) if isinstance(role, (Kafka, Minio, MongoDB, RabbitMQ)))
@@ -87,10 +87,10 @@ def _roles(app: App, skip: Collection[str]) -> list[tuple[str, object]]:
 
 
 class Stores:
-    """Tracks stores from the start of a `with` block on. Only one such block may be open on a store.
+    """A context manager that tracks changes to data stores. Only one instance may track a store at a time.
 
-    folders: are reset with the stores, but are no part of a state
-    gaps:    what cannot be read or reset. notes: what else a user should know. Both grow during the block
+    folders: directories that are reset with the stores, but are not included in a state
+    gaps:    data that cannot be read or reset. notes: other remarks for the user. Both grow while tracking
     """
 
     def __init__(self, stores: Sequence[Store], folders: Iterable[Path] = ()) -> None:
@@ -128,7 +128,7 @@ class Stores:
         return [Calls(store)]
 
     def read(self, since: Snapshot | None = None) -> State:
-        """Return what has been committed since a snapshot; by default since the one of the last reset."""
+        """Return the changes committed after the snapshot `since`, or by default after the last reset."""
         return self._state(self._deltas(), since or self._origin)
 
     def snapshot(self) -> Snapshot:
@@ -136,14 +136,14 @@ class Stores:
         return Snapshot(deltas, self._state(deltas, self.start))
 
     def reset(self, snapshot: Snapshot | None = None) -> None:
-        """Restore the rows of any snapshot, by default of the start. Connections stay open, and sequences run on."""
+        """Restore a snapshot, by default the initial contents. Connections stay open, and sequences are not reset."""
         self._origin = snapshot or self.start
         for (name, tracker), wanted in zip(self._trackers, self._origin.deltas, strict=True):
             with _named(name):
                 tracker.restore(wanted)
 
     def expire(self, tables: Collection[str]) -> None:
-        """Delete the keys of these tables that are new since the last reset, as if their time were over."""
+        """Simulate expiry in `tables`: delete the keys that have a time to live and were added since the last reset."""
         for (name, tracker), now, then in zip(
             self._trackers, self._deltas(), self._origin.deltas, strict=True
         ):

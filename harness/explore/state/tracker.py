@@ -29,9 +29,9 @@ class StoreError(Exception):
 
 @dataclass(frozen=True)
 class Store:
-    """A store that Crosswind has started, at an address that leads past the proxies.
+    """A data store that Crosswind has started. Its address is a direct one that bypasses the proxies.
 
-    database: the one to log in to; all databases of the server are read. file: where a stub notes its calls
+    database: the database to log in to; all databases of the server are read. file: the call log of a stub
     """
 
     name: str
@@ -45,9 +45,9 @@ class Store:
 
 @dataclass(frozen=True)
 class Change:
-    """One row before and after; None if it did not exist. It may hold secrets, so print it only through `show`.
+    """A change to one row. `old` or `new` is None if the row did not exist. Print it only with `show`, to hide secrets.
 
-    key: the values of its primary key. store: the kind of its store. expires: whether it is a key with a time to live
+    key: the row's primary key values. store: the kind of store. expires: whether the row is a key with a time to live
     """
 
     table: str
@@ -77,7 +77,7 @@ class Remarks:
             self.notes.append(text)
 
     def altered(self, table: str) -> str:
-        """Note the gap of a table whose columns have changed, and return it."""
+        """Record a warning that the table's columns have changed, which a reset cannot undo. Return the warning."""
         text = f"the table `{table}` was altered or dropped, which no reset undoes; run all migrations first"
         self.gap(text)
         return text
