@@ -31,9 +31,9 @@ _WORST_FIRST = (Validity.NO, Validity.UNKNOWN, Validity.VACUOUS, Validity.YES)
 
 @dataclass(frozen=True, slots=True)
 class Dependency:
-    """A dependency that orders the operation `source` before `target`. Both are given by their Op.index.
+    """A dependency that orders the operation `source` before `target`. Both fields hold an Op.index.
 
-    relation: ww, wr, rw, process or realtime (Adya's names), followed by any key, such as "rw x"
+    relation: ww, wr, rw, process or realtime (Adya's names), followed by the key if there is one, such as "rw x"
     why:      an explanation in plain English
     """
 

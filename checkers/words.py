@@ -19,8 +19,7 @@ def count(how_many: int, noun: str) -> str:
 
 
 def operation(call: Call) -> str:
-    """Return a name such as "write #2 (value 2, process 1)": 2 is the index of its invocation in the
-    history."""
+    """Return a name such as "write #2 (value 2, process 1)", where #2 is the history index of the invocation."""
     op = call.invoke
     value = "" if op.value is None else f"value {json.dumps(op.value, default=str, ensure_ascii=False)}, "
     return f"{op.f} #{op.index} ({value}process {op.process})"
@@ -41,7 +40,7 @@ def name_call(call: Call) -> str:
 
 
 def asker(call: Call) -> str:
-    """Name the process and its node, such as "process 7, at cp-aws-1"."""
+    """Name the process that made a call and the node that it called, such as "process 7, at cp-aws-1"."""
     op = call.completion if call.completion is not None else call.invoke
     return f"process {op.process}" + (f", at {op.node}" if op.node is not None else "")
 
@@ -57,7 +56,7 @@ def name_event(event: dict[str, Any]) -> str:
 
 
 def name_entry(entry: dict[str, Any]) -> str:
-    """Name an apply event's entry, such as "append 41 to k3 (term 3)"."""
+    """Name the log entry that a node has applied, such as "append 41 to k3 (term 3)"."""
     try:
         said = json.loads(entry["command"])
         what = f"{said['op']} {said['value']} to {said['key']}"
@@ -67,12 +66,12 @@ def name_entry(entry: dict[str, Any]) -> str:
 
 
 def shown(value: Any) -> str:
-    """Return a value for a message; None is nil."""
+    """Format a value for a message. None is shown as "nil"."""
     return "nil" if value is None else str(value)
 
 
 def literal(value: Any) -> str:
-    """Return a value for a message; a text that looks like another value is quoted."""
+    """Format a value for a message. Quote a string that could be mistaken for another type, such as "1"."""
     is_odd = isinstance(value, str) and _LIKE_A_VALUE.fullmatch(value)
     return json.dumps(value) if is_odd else shown(value)
 

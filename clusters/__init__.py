@@ -1,7 +1,7 @@
-"""Where a system runs: as local processes, in containers, or in the simulator.
+"""Clusters, which run a system as local processes, in containers, or in the simulator.
 
-The list of clusters is in orchestrator/registry.py and not here, because the supervisor and the ticker are in
-this package too, start with every cluster, and must not load gRPC for it.
+The list of clusters is in orchestrator/registry.py, because importing it loads gRPC. The supervisor and the ticker
+are in this package too. They start with every cluster, and must not load gRPC.
 """
 
 import os

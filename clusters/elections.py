@@ -1,4 +1,4 @@
-"""Waits for elections in clusters whose nodes have to be asked who leads."""
+"""Waits for a leader election by polling the nodes' status."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ POLL_S = 0.02
 async def elected(
     statuses: Callable[[], Awaitable[Mapping[str, Mapping[str, Any]]]], after_term: int, within_s: float
 ) -> tuple[str, int] | None:
-    """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout.
+    """Wait for a leader with a term greater than `after_term`. Return (leader, term), or None after the timeout.
 
-    statuses: returns {node: {"role", "term"}} of the nodes that answer
+    statuses: returns {node: {"role", "term"}} for the nodes that answer
     """
 
     async def elected_now() -> tuple[str, int] | None:

@@ -14,8 +14,8 @@ class ClusterError(Exception):
 
 
 class HelperFailed(ClusterError):
-    """A process of Crosswind's own, such as the supervisor, has met an error that it did not expect."""
+    """Raised if a Crosswind helper process, such as the supervisor, fails with an unexpected error."""
 
 
 class ClusterFailed(ClusterError):
-    """A cluster that served has failed, and neither a fault nor, as far as is known, the system is to blame."""
+    """Raised if a running cluster fails, and the cause appears to be neither a fault nor the system under test."""

@@ -1,4 +1,4 @@
-"""The type of what clusters report."""
+"""Defines `Facts`, the type of the JSON report that a cluster returns after it applies or removes a fault."""
 
 from typing import Any
 

@@ -21,7 +21,7 @@ _RELATIONS = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realt
 
 
 def op_of(c: TransactionColumns, transaction: int) -> int:
-    """Return the index by which a transaction is known: its invocation's, or else its completion's."""
+    """Return the history index of a transaction's invocation, or of its completion if it has no invocation."""
     return int(c.index[transaction] if c.index[transaction] >= 0 else c.completed[transaction])
 
 
@@ -70,7 +70,7 @@ def _write(c: TransactionColumns, transaction: int, key: int) -> str:
 
 
 def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -> str:
-    """Explain why a dependency's source comes before its target. `a` and `b` are the names to use for the two."""
+    """Explain why a dependency's source comes before its target. The text calls the source `a` and the target `b`."""
     source, target, relation, key, read, *_ = step
     a, b = a or named(c, source), b or named(c, target)
     if relation == PROCESS:
@@ -88,7 +88,7 @@ def step_in_words(c: TransactionColumns, step: Step, a: str = "", b: str = "") -
 
 
 def _seen(c: TransactionColumns, view: Step, source: str) -> str:
-    """Explain why a reader must have seen the write of the source of the dependency `view`."""
+    """Explain why a reader must have seen a certain write: the one made by the source transaction of `view`."""
     write = _write(c, view.source, view.key)
     if not view.via:
         return f"it also read from {source}, which {write}"
@@ -99,9 +99,9 @@ def _seen(c: TransactionColumns, view: Step, source: str) -> str:
 
 
 def _because(c: TransactionColumns, step: Step) -> str:
-    """Explain, in parentheses, why a dependency's version order is the only possible one.
+    """Return a remark in parentheses that explains why the writes of a dependency can have no other order.
 
-    Return "" if no explanation is needed, as when a read shows the order directly.
+    Return "" if no explanation is needed, for example if a read shows the order directly.
     """
     reasons = [
         step_in_words(c, each._replace(since=()))
@@ -142,7 +142,7 @@ def cycle_in_words(c: TransactionColumns, cycle: Cycle) -> str:
 
 
 def dependencies(c: TransactionColumns, steps: Iterable[Step]) -> tuple[Dependency, ...]:
-    """Convert Steps to Dependency objects between operations. Skip those that involve the initial state."""
+    """Convert each Step to a Dependency between two operations. Skip the steps that involve the initial state."""
     return tuple(
         Dependency(
             op_of(c, step.source),

@@ -1,4 +1,4 @@
-"""Reads the network addresses of containers. `facts` is always a container as `docker inspect` shows it."""
+"""Reads the network addresses of containers. The argument `facts` is one container's `docker inspect` output."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from crosswind.clusters.netns.ends import End
 
 
 def end_of(facts: Facts) -> End:
-    """Return a running container's network namespace, addresses and published ports. Each start may change them."""
+    """Return a running container's network namespace, addresses and published ports. A restart may change them."""
     published = {
         (port.partition("/")[2], int(binding["HostPort"]), ":" in binding["HostIp"])
         for port, bindings in (facts["NetworkSettings"]["Ports"] or {}).items()
@@ -21,7 +21,10 @@ def end_of(facts: Facts) -> End:
 
 
 def machine_of(containers: Iterable[Facts]) -> End:
-    """Return this machine as the containers see it. It gets no namespace, so faults never change its network."""
+    """Return this machine as a link endpoint, with the gateway addresses of the containers' networks.
+
+    The endpoint has no namespace, so faults never change this machine's network.
+    """
     return End("", _in_networks(containers, "Gateway", "IPv6Gateway"))
 
 

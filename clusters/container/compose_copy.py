@@ -58,10 +58,10 @@ def read(system: Any) -> Facts:
 
 
 def members(nodes: object, users: Facts) -> dict[str, Member]:
-    """Return {node: (service, replica number)}.
+    """Return {node name: (service, replica number)}.
 
-    A node has the name of its service or, if the service has several containers, a name such as "name-2".
-    Raises ClusterError if a node has no container, or if its network cannot be cut.
+    A node is named after its service. If the service has several containers, a number is added, as in "web-2".
+    Raises ClusterError if a node has no container, or if its network links cannot be cut.
     """
     counts = {name: count(service) for name, service in users["services"].items()}
     known = [
@@ -169,9 +169,9 @@ def _point_at_copy(service: Facts, users: Facts) -> None:
 
 
 def _spare_tags(services: Collection[Facts]) -> None:
-    """Change tags and pull policies, so that no build or pull overwrites the user's images.
+    """Change image tags and pull policies, so that no build or pull overwrites the user's images.
 
-    The same build gets the same tag in every run, so that tags do not pile up.
+    The same build settings give the same tag in every run, so that the number of tags does not grow.
     """
     built = {}
     for service in services:

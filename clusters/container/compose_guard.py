@@ -39,7 +39,7 @@ def check_data(users: Facts) -> None:
 
 
 def service_of(container: str, users: Facts) -> str | None:
-    """Return the service whose container has this name when the user starts the file."""
+    """Return the service that has this container name in the user's original Compose project, or None."""
     for name, service in users["services"].items():
         if container == service.get("container_name", f"{users['name']}-{name}-1"):
             return str(name)
@@ -101,9 +101,9 @@ def _neighbours(service: Facts, users: Facts) -> Iterator[str]:
 
 
 def _socket_in(mounted: Path) -> Path | None:
-    """Return a socket in a mounted path, or None.
+    """Return the path of a socket at or below a mounted path, or None.
 
-    A name that ends in `.sock` counts too, since the engine may run on another machine.
+    Any name that ends in `.sock` counts as a socket, because the Docker engine may run on another machine.
     """
     queue = [mounted]
     for path in queue:

@@ -98,7 +98,7 @@ def _in_text(text: str) -> Iterator[str]:
 
 
 def _of_dotenv(service: Settings) -> dict[str, str]:
-    """Return the variables in the `.env` of each mounted folder, which many frameworks load by themselves."""
+    """Return the variables from the `.env` file of each mounted folder. Many frameworks load it automatically."""
     texts = (service.text(f"{mount['target']}/.env") for mount in service.said.get("volumes", ()))
     return dict(re.findall(r"(?m)^(?:export +)?(\w+) *= *[\"']?([^\s\"']*)", "\n".join(texts)))
 

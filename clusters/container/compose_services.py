@@ -43,11 +43,11 @@ _SQLITE = re.compile(r"sqlite3?(:|$)|\.sqlite3?\b|/\w+\.db$")
 class Service:
     """One service of a Compose file.
 
-    kind:      one of KINDS, or "" if the file does not show it
+    kind:      one of KINDS, or "" if the file does not show the kind
     ports:     the ports on which it listens when it is ready; None if they must be found from its sockets
-    is_store:  whether it is a store. A store that Crosswind cannot read counts too, and has no login
+    is_store:  whether it is a data store. This is also true for a store that Crosswind cannot read, which has no login
     published: {port in the container: port on this machine}
-    copies:    what `private_copies.fill` puts into its container
+    copies:    the files and folders that `private_copies.fill` copies into its container
     """
 
     name: str
@@ -82,10 +82,10 @@ class Service:
 class Stack:
     """A Compose file that is safe to copy.
 
-    file:     as `docker compose config` prints it, but with volumes of its own in place of the user's data
-    gaps:     a sentence for each place with state that Crosswind neither reads nor resets
-    notes:    a sentence for each way in which the copy differs unexpectedly
-    settings: {name: value}, among them all secrets of the file
+    file:     the output of `docker compose config`, with the user's data replaced by new volumes
+    gaps:     a sentence for each place that holds state which Crosswind neither reads nor resets
+    notes:    a sentence for each unexpected difference between the copy and the original
+    settings: {name: value} of the file's settings, including all secrets
     """
 
     file: Facts = field(repr=False)
@@ -102,7 +102,7 @@ class Stack:
 
 
 def read_stack(system: Any) -> Stack:
-    """Read the Compose file of a system. Raises ClusterError if a copy could change anything of the user's."""
+    """Read a system's Compose file. Raises ClusterError if running a copy could change the user's resources."""
     system = Description.of(system)
     return stack_of(compose_copy.read(system), system.services, system.may_reach)
 
@@ -226,7 +226,7 @@ def _consented(it: Settings, may_reach: object) -> list[str]:
 
 
 def _data_folders(store: Settings) -> Iterator[Path]:
-    """Yield the folders of this machine in which a store keeps its data. The user's own server may be writing them."""
+    """Yield the local folders in which a store keeps its data. The user's own server may be writing to them."""
     words = [word for command in store.commands for word in command]
     for mount in store.said.get("volumes", ()):
         target, source = mount["target"], Path(mount.get("source", ""))
@@ -268,7 +268,7 @@ def _files(it: Settings) -> Iterator[str]:
 
 
 def _own_volumes(file: Facts) -> Iterator[str]:
-    """Replace the volumes and networks that exist outside the file by new ones, and yield a note for each."""
+    """Replace the user's existing volumes by empty ones. Yield a note for each, and for each external network."""
     mounts = [mount for service in file["services"].values() for mount in service.get("volumes", ())]
     written = {it.get("source") for it in mounts if it["type"] == "volume" and not it.get("read_only")}
     for name, volume in file.get("volumes", {}).items():

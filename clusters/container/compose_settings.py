@@ -22,10 +22,10 @@ _PREFIX = re.compile(r"^(?:(?:(?:gosu|su-exec) \S+|exec|env|\S*tini|--|\S*entryp
 
 
 class Settings:
-    """A service's variables and commands, and the files that the Compose file gives it.
+    """A service's variables and commands, and the files that the Compose file mounts into it.
 
-    said:  the service, as `docker compose config` prints it
-    image: the `Config` of its image, as far as it is known before anything is built or pulled
+    said:  the service's definition from `docker compose config`
+    image: the `Config` of its image; only the parts that are known without a build or a pull
     """
 
     def __init__(self, name: str, users: Facts, image: Facts) -> None:
@@ -39,7 +39,7 @@ class Settings:
 
     @cached_property
     def of_file(self) -> dict[str, str]:
-        """The variables that the Compose file sets. If X_FILE names a secret, X has its content."""
+        """The variables that the Compose file sets. If X_FILE is the path of a secret, X is set to that secret."""
         said = self.said.get("environment") or {}
         found = {key: _unescaped(value) for key, value in said.items() if value is not None}
         for key, path in [*found.items()]:
@@ -48,7 +48,7 @@ class Settings:
         return found
 
     def get(self, *names: str) -> str:
-        """Return the value of the first of these variables that has one, or ""."""
+        """Return the value of the first environment variable in `names` that is not empty, or ""."""
         env = self.of_image | self.of_file
         return next((env[name] for name in names if env.get(name)), "")
 
@@ -162,5 +162,5 @@ def _inspected(image: str) -> Facts:
 
 
 def _unescaped(text: str) -> str:
-    """Undo the doubling of `$` by which Compose keeps its output a valid Compose file."""
+    """Replace `$$` by `$`. Compose escapes each `$` in its output, so that the output is a valid Compose file."""
     return text.replace("$$", "$")

@@ -14,7 +14,7 @@ Protocol = Literal["postgres", "mysql", "redis"]
 
 @dataclass(frozen=True)
 class Login:
-    """How to log in to a store, as the most privileged user whose password the file has."""
+    """The credentials for a store. They belong to the most privileged user whose password is in the Compose file."""
 
     protocol: Protocol
     port: int
@@ -184,7 +184,10 @@ def _image_name(service: Settings) -> str:
 
 
 def _option(words: list[str], *names: str) -> str:
-    """Return the last value of an option, which is written as `name value`, as `name=value` or as one word."""
+    """Return the last value given for a command-line option.
+
+    The option may be two arguments, or a single argument of the form "name=value" or "name value".
+    """
     value = ""
     for word, following in zip(words, [*words[1:], ""], strict=False):
         if found := re.fullmatch(rf"(?:{'|'.join(names)})(?:[= ](.*))?", word):

@@ -19,7 +19,7 @@ LOOK_S = 2.0
 
 
 class NodeDisks(Protocol):
-    """The nodes' disks (disks/of_nodes.py). They tell whether a disk fault or the host explains a container's exit."""
+    """The nodes' disks (disks/of_nodes.py), used to check whether a disk fault or a host problem caused an exit."""
 
     def excuses(self, node: str) -> bool: ...
 
@@ -27,16 +27,16 @@ class NodeDisks(Protocol):
 
 
 class Containers:
-    """The containers of one cluster.
+    """The containers of one cluster. A site is the cluster's name for one container, such as a node's name.
 
-    container(site):          returns the name of a site's container
+    container(site):          returns the Docker name of a site's container
     started(site, condition): called right after a container has started
-    ending(site):             called when a container is about to end, or has ended
-    damaged():                returns the sites that may end by themselves
+    ending(site):             called when a container is about to exit, or has exited
+    damaged():                returns the sites whose exit does not count as a crash
 
-    disks:  set by a cluster whose nodes are on disks of their own
+    disks:  the nodes' disks, if the cluster gives each node its own disk
     starts: {site: number of starts}
-    exits:  {"node", "time_ns", "code", "why"} of containers that ended although nothing had asked them to
+    exits:  a dict {"node", "time_ns", "code", "why"} for each container that exited unexpectedly
     """
 
     def __init__(
@@ -58,11 +58,14 @@ class Containers:
         self._up: dict[str, int] = {}  # pids of containers that should run
 
     async def start(self, sites: Sequence[str]) -> Facts:
-        """Start the containers that do not run. Facts: {site: {"pid", "was_pid"}}."""
+        """Start the containers that are not running, and return {site: {"pid", "was_pid"}}.
+
+        "was_pid" is the pid before this call, or 0 if the container was not running.
+        """
         return await self._each(sites, self._start)
 
     async def pause(self, sites: Sequence[str]) -> Facts:
-        """Freeze containers. Facts: {site: {"pid", "state": "frozen"}}."""
+        """Freeze containers, and return {site: {"pid", "state": "frozen"}}."""
         return await self._each(sites, self._pause)
 
     async def resume(self, sites: Sequence[str]) -> Facts:
@@ -75,11 +78,11 @@ class Containers:
         return [f"{site} is frozen" for site, condition in states.items() if condition.state == "frozen"]
 
     async def kill(self, sites: Sequence[str]) -> Facts:
-        """Kill with SIGKILL. Facts: {site: {"pid", "gone"}}."""
+        """Kill containers with SIGKILL, and return {site: {"pid", "gone"}}."""
         return await self._each(sites, self._kill)
 
     async def stop(self, sites: Sequence[str]) -> Facts:
-        """Stop with SIGTERM. Facts: {site: {"pid", "gone", "exit_code"}}."""
+        """Stop containers with SIGTERM, and return {site: {"pid", "gone", "exit_code"}}."""
         return await self._each(sites, self._stop)
 
     async def files(self, site: str) -> dict[str, bytes]:
@@ -103,7 +106,7 @@ class Containers:
             raise ClusterError("; ".join(troubles))
 
     async def note_crash(self, site: str) -> Condition:
-        """Return a container's condition, and record a crash if there was one since the last check.
+        """Return a container's state. If the container has crashed since the last check, also record the crash.
 
         Call this before a fault that would hide the crash or make it look expected.
         """
@@ -114,7 +117,7 @@ class Containers:
         return condition
 
     async def _note_exit(self, site: str, condition: Condition) -> str | None:
-        """Record an unexpected exit. If the system under test did not cause it, return the cause instead."""
+        """Record a container's unexpected exit. If the cause lies outside the system under test, only return it."""
         if condition.runs:
             return None
         is_excused = site in self._damaged() or (self.disks and self.disks.excuses(site))
@@ -145,10 +148,10 @@ class Containers:
                 return error
 
     async def _each(self, sites: Sequence[str], act: Callable[[str], Awaitable[Facts]]) -> Facts:
-        """Call `act` for all sites concurrently, and return {site: its facts}.
+        """Call `act` for all sites concurrently, and return {site: the result of its call}.
 
-        The first error is raised only when all calls have ended, since the engine may fail if a container is removed
-        while it starts.
+        The first error is raised only after all calls have finished. Otherwise a container could be removed while it
+        starts, which may make the Docker engine fail.
         """
         ended = await asyncio.gather(*map(act, sites), return_exceptions=True)
         for error in ended:

@@ -38,9 +38,9 @@ UNABLE = "unable to freeze"
 class Condition:
     """The state of a container.
 
-    pid:      its first process on the engine's host, or 0 if none runs
-    state:    "frozen", "running", or the engine's word for a container that does not run
-    ended_ns: wall-clock time of its last end
+    pid:      the pid of its main process on the Docker host, or 0 if it is not running
+    state:    "frozen", "running", or Docker's status for a container that is not running
+    ended_ns: the wall-clock time of its last exit
     """
 
     id: str
@@ -55,7 +55,7 @@ class Condition:
 
 
 class Engine:
-    """A client of the Docker engine. Its methods raise a one-line ClusterError if the engine is silent or refuses."""
+    """A Docker client. Its methods raise a one-line ClusterError if the engine does not answer or returns an error."""
 
     def __init__(self) -> None:
         try:
@@ -111,7 +111,7 @@ class Engine:
         return await self._change(name, "start", lambda container: container.start())
 
     async def run(self, name: str, argv: Sequence[str]) -> str:
-        """Run a command in a container, as root with the right to change its network; return the output."""
+        """Run a command in a container as root, with permission to change the network. Return the output."""
 
         def run(container: Container) -> str:
             may = "NET_ADMIN" in (container.attrs["HostConfig"]["CapAdd"] or ())
@@ -127,7 +127,7 @@ class Engine:
         return await self._do(name, "run a command in", run)
 
     async def execute(self, name: str, argv: Sequence[str]) -> tuple[int, bytes]:
-        """Run a command in a container as its own user; return its exit code and its output."""
+        """Run a command in a container as the container's default user. Return the exit code and the output."""
 
         def run(api: APIClient) -> tuple[int, bytes]:
             made = api.exec_create(name, list(argv))["Id"]
@@ -194,8 +194,10 @@ class Engine:
         return f"; its last lines:{lines or ' none'}"
 
     async def read(self, name: str, directory: str) -> dict[str, bytes]:
-        """Return {file name: content} of a directory in a container, or {} if there is no such directory. The
-        container need not run."""
+        """Return {file name: content} for a directory in a container, or {} if the directory does not exist.
+
+        This also works if the container is not running.
+        """
 
         def read(container: Container) -> dict[str, bytes]:
             import docker
@@ -209,7 +211,10 @@ class Engine:
         return await self._do(name, "read files of", read)
 
     async def copy(self, name: str, path: str, into: Path, is_wanted: Callable[[str], bool]) -> None:
-        """Copy the wanted files at or below a path of a container to the same paths below `into`."""
+        """Copy the files at or below `path` from a container, if `is_wanted` accepts them.
+
+        Each file keeps its full path, but below the local directory `into`.
+        """
 
         def copy(container: Container) -> None:
             import docker
@@ -265,9 +270,9 @@ class Engine:
         return await self._do(name, "inspect the image of", compare)
 
     async def has_realtime(self, image: str, share: int) -> bool:
-        """Return whether a container can get this share of real-time scheduling (µs of each second).
+        """Return whether a container can get `share` microseconds of real-time scheduling per second.
 
-        Only cgroup v1 needs such a share. The engine cannot be asked about it, so this starts a container to try.
+        Only cgroup v1 needs this setting. Docker has no query for it, so this method tries to start a container.
         """
         import docker
 

@@ -43,12 +43,12 @@ _OF_THE_NETWORK += ("dns", "dns_search", "dns_opt", "extra_hosts", "expose")
 
 
 def role_of(service: str) -> str:
-    """Return the role name of a service. A service called "client" is renamed, since that name means the test."""
+    """Return a service's role name. A service called "client" is renamed, because that name is reserved for tests."""
     return "client-service" if service == "client" else service
 
 
 def containers_of(stack: Stack) -> dict[str, Service]:
-    """Return {the name of a container: its service}. Raises ClusterError."""
+    """Return {container name: service} for all containers of a stack. Raises ClusterError."""
     found: dict[str, Service] = {}
     for service in stack.services.values():
         role, mode = role_of(service.name), stack.file["services"][service.name].get("network_mode", "")
@@ -111,11 +111,11 @@ def _use_built_image(service: Facts) -> None:
 
 
 class Holders:
-    """One copy of a Compose file on the engine. Methods raise ClusterError.
+    """One copy of a Compose project on the Docker engine. Methods raise ClusterError.
 
-    If this process is killed, a janitor process removes the copy.
+    If this process is killed, a cleanup process (the janitor) removes the copy.
 
-    running: {container: {"pid", "addresses"} of its holder}, once the holders run
+    running: for each container, the "pid" and "addresses" of its holder container; empty until the holders have started
     """
 
     def __init__(self, stack: Stack) -> None:
@@ -134,14 +134,14 @@ class Holders:
         return self._slot.project
 
     def container(self, name: str) -> str:
-        """Return the engine's name of a container."""
+        """Return the full name that Docker uses for a container."""
         return f"{self._slot.project}-{name}-1"
 
     def image(self, name: str) -> str:
         return str(self._copy["services"][name]["image"])
 
     async def create(self, directory: Path) -> None:
-        """Create the containers and volumes that are missing, and start none of the user's."""
+        """Create the missing containers and volumes, without starting the user's services."""
         file = directory / "compose.json"
         file.write_text(json.dumps(self._copy, indent=2))
         options = ["--env-file", os.devnull, "-p", self._slot.project, "create", "--no-recreate"]
@@ -205,7 +205,7 @@ os.register_at_fork(after_in_child=_BLOCKS.clear)
 
 @contextlib.contextmanager
 def keeping() -> Iterator[None]:
-    """Read each Compose file only once within this block, and keep its holders for the next cluster."""
+    """Within this `with` block, cache each Compose file, and reuse its holder containers for later clusters."""
     if _BLOCKS:
         yield
         return

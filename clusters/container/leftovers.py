@@ -21,10 +21,10 @@ QUIET_S = 5.0
 
 
 def remove_abandoned(engine: Engine) -> list[str]:
-    """Remove what this user's ended runs have left on the engine; return the removed projects.
+    """Remove the Compose projects that this user's finished or killed runs have left behind. Return their names.
 
-    Leaves alone clusters in use, those of other users or machines, and the one of `make sim-up`. Warns about
-    a project that cannot be removed.
+    Clusters that are in use, that belong to other users or machines, or that `make sim-up` started are kept.
+    A project that cannot be removed causes a warning.
     """
     removed = []
     projects = engine.projects(slots.OWNER)

@@ -20,12 +20,12 @@ OF_LINKS = "processes can be parted only if Crosswind starts them: see `crosswin
 
 
 class NamedContainers(HasNetwork):
-    """Running containers that the user has named as targets of faults. nemesis/nemesis.py defines the verbs and facts.
+    """Running containers that the user has named as fault targets. nemesis/nemesis.py defines the fault methods.
 
     words: the names of containers, or of services of a Compose project
-    links: whether faults will affect the links between them, which needs a side container
-    seed:  decides which packets a fault hits
-    nodes: the containers' names, in the same order, after `start`
+    links: whether network faults will be injected between the containers. This needs a side container
+    seed:  the random seed that decides which packets a fault affects
+    nodes: the containers' names, in the order of `words`; set by `start`
     """
 
     nodes: tuple[str, ...] = ()
@@ -73,7 +73,10 @@ class NamedContainers(HasNetwork):
         return [*harmed, *await self._containers.still_frozen(self.nodes)]
 
     async def restarted(self) -> list[str]:
-        """Return a message for each container that has restarted. It has a new network namespace, without the fault."""
+        """Return a message for each container that has restarted.
+
+        A restart ends a network fault, because the container gets a new network namespace.
+        """
         now = await asyncio.gather(*(self._engine.condition(facts["Id"]) for facts in self._found.values()))
         return [
             f"{node} was started again meanwhile, which ended the fault"

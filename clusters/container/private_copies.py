@@ -1,6 +1,6 @@
-"""Gives the copy of a Compose file its own copies of the folders and files that the user's services may write to.
+"""Copies the folders and files that the user's services may write to, so that a run does not change the originals.
 
-They travel through the engine's API, so the engine need not see the files of this machine.
+The files are uploaded through the Docker API, so the engine needs no access to this machine's file system.
 """
 
 from __future__ import annotations
@@ -59,10 +59,10 @@ class Copy:
 
 
 def replace_mounts(users: Facts, empty: Collection[Path]) -> dict[str, list[Copy]]:
-    """Turn the writable bind mounts of a file into volumes, and return {service: what to copy into them}.
+    """Replace the writable bind mounts of a Compose file by volumes. Return {service: the files and folders to copy}.
 
     Services that mount the same folder share one volume. Raises ClusterError if a folder is too large.
-    empty: folders whose volumes stay empty
+    empty: the folders that are replaced by empty volumes
     """
     binds = [
         (name, service, mount, Path(mount["source"]).resolve())
@@ -129,7 +129,7 @@ def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
 
 
 def _mounted_below(service: Mapping[str, Sequence[Facts]], target: str) -> list[PurePosixPath]:
-    """Return where a service has further mounts inside this one, such as node_modules."""
+    """Return the relative paths of a service's mounts that are nested inside `target`, such as node_modules."""
     others = (PurePosixPath(mount["target"]) for mount in service["volumes"])
     return [it.relative_to(target) for it in others if PurePosixPath(target) in it.parents]
 

@@ -18,12 +18,11 @@ Filters = dict[str, str | list[str] | bool]
 
 
 def remove_project(client: DockerClient, project: str) -> list[str]:
-    """Remove a compose project's containers, networks and volumes, in whatever state they are; return the
-    names of the containers.
+    """Remove a Compose project's containers, networks and volumes, in any state. Return the containers' names.
 
-    Raises docker.errors.APIError, with the engine's last answer, if something is left after GONE_WITHIN_S.
-    Only warns about an empty network that the engine refuses to remove since it has miscounted its endpoints:
-    the run is not at fault, and later runs use other subnets.
+    Raises the last docker.errors.APIError if something is left after GONE_WITHIN_S.
+    Docker sometimes miscounts the endpoints of an empty network and refuses to remove it. That causes only a warning,
+    because it is not an error of the run, and later runs use other subnets.
     """
     of: Filters = {"label": f"{PROJECT_LABEL}={project}"}
     names: dict[str, None] = {}
@@ -51,7 +50,7 @@ def remove_project(client: DockerClient, project: str) -> list[str]:
 
 
 def _miscounted(client: DockerClient, of: Filters) -> list[str]:
-    """Return the project's networks if nothing else of it is left and no container uses them."""
+    """Return a project's networks if they are all unused and the project has no containers or volumes; else []."""
     if client.containers.list(all=True, filters=of, ignore_removed=True) or client.volumes.list(filters=of):
         return []
     networks = client.networks.list(filters=of, greedy=True)
@@ -59,7 +58,7 @@ def _miscounted(client: DockerClient, of: Filters) -> list[str]:
 
 
 def _refusals(remove: Callable[[Any], None], things: Iterable[Any]) -> list[Exception]:
-    """Remove one thing after another; return the engine's refusals.
+    """Call `remove` on each Docker object, one at a time, and return the errors that the engine reported.
 
     Docker 20.10 deadlocks if several containers leave their networks at the same time: libnetwork's
     processEndpointDelete holds the controller and waits for a network, while getSvcRecords holds the network

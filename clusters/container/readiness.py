@@ -1,4 +1,4 @@
-"""Reads from a Compose file when its services start, are ready, and start again."""
+"""Reads the start order, healthchecks and restart policies of services from a Compose file."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def restarts(service: Facts, code: int) -> bool:
 
 
 def healthcheck(service: Facts, image: Mapping[str, Facts]) -> list[str]:
-    """Return the command of a service's healthcheck, or [] if it has none. image: the `Config` of its image"""
+    """Return a service's healthcheck command, or [] if it has none. `image` is the `Config` of the service's image."""
     said = service.get("healthcheck", {})
     test = [it.replace("$$", "$") for it in said.get("test", ())] or (image.get("Healthcheck") or {}).get(
         "Test"

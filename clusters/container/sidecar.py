@@ -1,7 +1,7 @@
-"""A side container, which reaches into other containers from outside: their images need neither a shell nor root.
+"""A helper container ("side container") that acts on other containers, so their images need neither a shell nor root.
 
-It sees the processes of the engine's host, and runs the shaper in their network namespaces. The code of the shaper, or
-of the supervisor, comes over stdin, so the image needs only Python. Nothing here needs root on this machine.
+It sees the processes of the Docker host, and runs the packet shaper in their network namespaces. The code of the shaper
+or the supervisor is sent over stdin, so its image needs only Python. Nothing here needs root on this machine.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def image(engine: Engine) -> str:
 
 
 def service(image: str) -> dict[str, Any]:
-    """Return the side container as a service of a Compose file."""
+    """Return the Compose service definition of the side container."""
     return {
         "image": image,
         "entrypoint": ["sleep", "infinity"],
@@ -106,7 +106,10 @@ def run_command(container: str, image: str) -> list[str]:
 
 
 async def start_shaper(python: Sequence[str], seed: int, ended: Callable[[ClusterError], None]) -> Network:
-    """Start the shaper with `python`, a result of `exec_command` or `run_command`. Raises ClusterError."""
+    """Start the packet shaper in a side container. Raises ClusterError.
+
+    python: the command that runs Python there, from `exec_command` or `run_command`
+    """
     code = await asyncio.to_thread(_archive)
     boot = BOOT.format(size=len(code), module=SHAPER, variable=IMAGE_VARIABLE)
     return await Network.start(seed, ended=ended, command=[*python, "-ISc", boot], program=code)

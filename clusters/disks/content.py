@@ -14,10 +14,10 @@ _ZEROS = bytes(PAGE_BYTES)
 
 
 class Content:
-    """The bytes of one file, kept in an unnamed file of the host.
+    """The bytes of one file, kept in an unnamed file on the host.
 
-    After a power failure the file is `safe_bytes` long. Up to `solid_bytes` it has the current bytes, except that
-    the old pages in `undo` replace the new ones. The rest is zeros. So appended bytes need no undo data.
+    After a power failure, the file has the length `safe_bytes`. Up to offset `solid_bytes` it keeps its current bytes,
+    but the old pages saved in `undo` are restored. The rest reads as zeros, so appended bytes need no undo data.
 
     path: the file's most recent path, for messages
     """
@@ -78,7 +78,7 @@ class Content:
         return took
 
     def size_follows(self, size_bytes: int) -> None:
-        """Record a size that `settle_size` will make durable, even without the bytes written since the last sync."""
+        """Record a new file size. `settle_size` later makes this size durable, even if the file's data is unsynced."""
         smallest = size_bytes if self._cut is None else min(self._cut[0], size_bytes)
         self._cut = smallest, size_bytes
 
@@ -119,7 +119,7 @@ class Content:
         return lost_bytes
 
     def written(self, end: int = 0) -> list[tuple[int, int]]:
-        """Return the (start, end) ranges from offset `end` on that were ever written. The rest reads as zeros."""
+        """Return the (start, end) ranges that hold data, searching from the offset `end`. All other bytes are holes."""
         parts = []
         with contextlib.suppress(OSError):  # there is nothing more
             while True:
@@ -160,7 +160,8 @@ class Content:
     def _written_bytes(self, start: int, end: int) -> int:
         """Count the bytes in this range that a power failure would lose.
 
-        Below `safe_bytes`, zeros and holes do not count, since the disk has zeros there anyway. Above it, all count.
+        Below the offset `safe_bytes`, only non-zero bytes count, because the disk has zeros there anyway.
+        From that offset on, every byte counts.
         """
         count = max(0, end - max(start, self.safe_bytes))
         for offset in range(start, min(end, self.safe_bytes), _READ_BYTES):

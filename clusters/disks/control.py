@@ -1,4 +1,4 @@
-"""Commands to a disk's process, over a socket that is named after the disk's directory."""
+"""Sends commands to the process that serves a disk, over a socket that is named after the disk's directory."""
 
 from __future__ import annotations
 
@@ -21,8 +21,7 @@ ANSWERED_WITHIN_S = 60.0
 
 
 def ask(directory: Path, do: str, **arguments: Any) -> Any:
-    """Have the disk of this directory carry out a command (daemon.Daemon), and return its result. Raises
-    ClusterError."""
+    """Send a command (see daemon.Daemon) to the disk mounted at `directory`. Return its result. Raises ClusterError."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(ANSWERED_WITHIN_S + arguments.get("timeout_s", 0))
         try:

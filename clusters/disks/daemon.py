@@ -52,7 +52,7 @@ class Daemon:
         self._attach()
 
     def copy(self, *paths: str) -> None:
-        """Copy files that the mount hides onto the disk, and make them durable. Raises ClusterError."""
+        """Copy files onto the disk from the directory under the mount, and sync them. Raises ClusterError."""
         command = ["cp", "-a", "--", *paths, str(self._directory)]
         self._server.points.ignoring = True
         try:
@@ -71,9 +71,9 @@ class Daemon:
         self.copy(f"{self._below}/.")
 
     def take(self) -> None:
-        """Move the files that were written below the mount onto the disk.
+        """Move files onto the disk from the directory that the mount hides.
 
-        Outside processes do not see a private disk, so their writes land in the directory below it.
+        Processes in other namespaces do not see a private mount, so they write to that hidden directory instead.
         """
         written = list(self._below.iterdir()) if self._way.is_private else []
         if written:
@@ -82,13 +82,13 @@ class Daemon:
             shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
 
     def sync(self) -> None:
-        """Make everything durable that is on the disk now, as at the end of a set-up."""
+        """Make all current data durable, and treat the current files as part of the test's set-up."""
         self._set_up_ns = time.time_ns()
         with self._server.lock:
             self._server.tree.sync_all()
 
     def sync_names(self) -> None:
-        """Make names and sizes durable, but no bytes, as a file system's timer does."""
+        """Make file names and sizes durable, but not file contents, like a periodic journal commit."""
         with self._server.lock:
             self._server.tree.write_journal()
 
@@ -108,7 +108,7 @@ class Daemon:
         return lost.to_json()
 
     def follow(self) -> None:
-        """Make everything durable, and log later changes, from which states.py builds the crash states."""
+        """Make everything durable, and start logging changes. states.py builds the crash states from that log."""
         self._crashed = None
         with self._server.lock:
             self._server.tree.follow()
@@ -128,9 +128,9 @@ class Daemon:
         self._attach()
 
     def describe(self, state: list[Any]) -> tuple[str, list[int], list[str]]:
-        """Return a crash state's description, its reordered changes, and the verb of every unsynced change.
+        """Return (a crash state's description, positions of its reordered changes, first word of each unsynced change).
 
-        The reordered changes are those that the state contains although it lacks an earlier one, given by position.
+        A change is reordered if it has reached the disk although an earlier change has not.
         """
         assert self._crashed
         verbs = [str(change).partition(" ")[0] for change in self._crashed.changes]
@@ -206,11 +206,11 @@ class Daemon:
             self._attach()
 
     def was_read(self) -> bool:
-        """Return whether a program has read the last damage."""
+        """Return whether a program has read the most recently damaged part of a file."""
         return self._server.watched is not None and self._server.watched.was_read
 
     def restore(self) -> dict[str, bool]:
-        """Undo the last damage, unless a program has written there. Result: {"was_read", "was_written"}."""
+        """Undo the last damage, unless a program has overwritten it. Return {"was_read", "was_written"}."""
         flipped, self._server.watched = self._server.watched, None
         if flipped is None:
             return {}
@@ -302,8 +302,11 @@ def main() -> None:
 
 
 def _end_with_stdin(directory: Path) -> None:
-    """Give the command `unmount` when stdin ends. A signal could be missed: if it comes just before the main thread
-    begins to wait for a command, Python handles it only after the next one."""
+    """Wait until stdin is closed, and then send the command `unmount`.
+
+    A signal would be unreliable. If it arrived just before the main thread starts to wait for a command, Python would
+    handle it only after the next command.
+    """
     sys.stdin.read()
     with contextlib.suppress(OSError, ClusterError):  # it has ended already
         control.ask(directory, "unmount")

@@ -1,4 +1,4 @@
-"""Damage to a file at rest that is meant to stay: a flipped bit, or a lost end."""
+"""Permanent damage to a file that is not in use: a flipped bit, or a truncation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Cut:
         return node is self._node
 
     def restore(self) -> None:
-        """Put the end back, unless a program has changed the file."""
+        """Restore the truncated bytes, unless a program has changed the file."""
         self.was_written |= self._content.size_bytes != self._after_bytes
         if not self.was_written:
             self._content.resize(self._before_bytes)
@@ -48,11 +48,11 @@ class Cut:
 def damage(
     tree: Tree, how: str, seed: int, since_ns: int, hit: Counter[str]
 ) -> tuple[Flipped | Cut | None, dict[str, Any]]:
-    """Flip a bit of a byte that is not zero, or cut a file off before such a byte. Return the damage and its facts.
+    """Choose a non-zero byte, and flip one of its bits or truncate the file there. Return (the damage, its details).
 
     how:      "flip" or "cut"
-    since_ns: files that were last written before this time are spared, since they are settings and not data
-    hit:      how often each kind of file was damaged so far; this call adds to it
+    since_ns: files that were last written before this time are skipped, because they hold settings and not data
+    hit:      how often each kind of file has been damaged so far; this call updates the count
     """
     draw = Random(seed)
     files = [

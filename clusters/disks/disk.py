@@ -66,7 +66,7 @@ class Disk:
         self.unmount()
 
     def ask(self, do: str, **arguments: Any) -> Any:
-        """Have the disk's process carry out a command (daemon.py), and return its result."""
+        """Send a command (see daemon.py) to the process that serves the disk, and return the result."""
         return control.ask(self.path, do, **arguments)
 
     async def wait_for(self, do: str, **arguments: Any) -> Any:
@@ -88,36 +88,36 @@ class Disk:
         return ["nsenter", f"--target={self._joined}", *as_user, "--mount", "--", *enter]
 
     def cut_power(self, *programs: subprocess.Popen[Any], torn: Torn = None) -> Lost:
-        """Kill the programs as a power failure does: all at once, together with what they have not synced.
+        """Simulate a power failure: kill all the programs at once, and discard their unsynced writes.
 
         The power is on again when this returns, and the disk can be used. Each program must lead a process
         group of its own (process_group=0 or start_new_session=True). All its descendants die too, and so do the
         daemons that use the disk.
-        torn: a seed that draws how much of the unsynced data had reached the disk nevertheless;
-              "zeros": the new names and lengths had, but not the bytes
+        torn: a random seed that decides how much of the unsynced data survives;
+              or "zeros", which keeps new file names and lengths, but the unsynced appended bytes read as zeros
         """
         self._end(programs, self.off)
         return self.on(torn)
 
     def kill(self, *programs: subprocess.Popen[Any]) -> None:
-        """Kill the programs as `cut_power` does, but keep what they have written. Releases the disk."""
+        """Kill the programs like `cut_power`, but keep their unsynced writes. Then call `release`."""
         if any(program.poll() is None for program in programs) or self._processes(programs):
             self._end(programs, lambda: None)
         self.release()
 
     def points(self) -> dict[str, int]:
-        """Return how often programs have come to each crash point, such as `after rename dump.tmp`."""
+        """Return how often programs have reached each crash point, such as `after rename dump.tmp`."""
         return dict(self.ask("points"))
 
     def record(self) -> list[str]:
-        """Begin to record calls, such as `rename dump.tmp`. Return those since the last `record`, in order."""
+        """Start recording disk calls, such as `rename dump.tmp`. Return the previous recording's calls, in order."""
         return list(self.ask("record"))
 
     def arm(self, points: Collection[str] | None = None, *, but: Collection[str] = (), nth: int = 1) -> None:
-        """Make the disk block at a crash point: at the nth call from now that is in `points` and not in `but`.
+        """Make the disk block at a crash point. It blocks at the `nth` matching call from now.
 
-        With points=None, any call counts. Once the disk blocks, every change and every sync waits for `release`,
-        `kill` or `cut_power`. Arming a disk that already blocks does nothing.
+        A call matches if it is in `points` and not in `but`. points=None stands for all calls. Once the disk blocks,
+        every change and sync waits for `release`, `kill` or `cut_power`. Arming a blocked disk does nothing.
         """
         self.ask("arm", points=None if points is None else _list(points), but=_list(but), nth=nth)
 
@@ -151,15 +151,15 @@ class Disk:
         return Lost(**self.ask("on", torn=torn))
 
     def sync(self) -> None:
-        """Make everything durable that is on the disk now, such as the files of a set-up."""
+        """Make all current data on the disk durable, for example after a test has set up its files."""
         self.ask("sync")
 
     def sync_names(self) -> None:
-        """Make the files' names and sizes durable, but not their bytes, as a file system's timer does."""
+        """Make file names and sizes durable, but not file contents, like a periodic journal commit."""
         self.ask("sync_names")
 
     def take(self) -> None:
-        """Move onto a private disk the files that outside processes have written to its directory."""
+        """Move files onto a private disk if processes that do not see the mount have written them to its directory."""
         self.ask("take")
 
     def slow(self, delay_s: float) -> None:
@@ -264,9 +264,9 @@ def check() -> None:
 
 
 def start(directory: Path, *options: str) -> tuple[subprocess.Popen[str], dict[str, Any]]:
-    """Start the process of a disk; return the process and its first message, parsed.
+    """Start the process that serves a disk. Return the process and its first JSON message.
 
-    With the option --stay it outlives this process. Raises ClusterError.
+    With the option --stay, the new process keeps running after the caller exits. Raises ClusterError.
     """
     process = subprocess.Popen(
         [sys.executable, "-m", "crosswind.clusters.disks.daemon", *options, "--", str(directory)],

@@ -1,4 +1,4 @@
-"""A bit that was flipped in a file at rest."""
+"""Flips a bit in a file that is not in use."""
 
 from __future__ import annotations
 

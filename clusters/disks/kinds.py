@@ -1,4 +1,4 @@
-"""Kinds of files: names without the parts that differ from run to run, such as `wal/#.wal`."""
+"""Reduces file names to patterns ("kinds") such as `wal/#.wal`, where `#` replaces the parts that vary between runs."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ _NUMBERS = re.compile(r"[\d#]+([-_:][\d#]+)*")
 
 @lru_cache(maxsize=4096)
 def kind_of(name: bytes, *, temporary: bool = False) -> str:
-    """Return a file's name with `#` for numbers, hashes, UUIDs and random letters.
+    """Return a file name with its numbers, hashes, UUIDs and random letters replaced by `#`.
 
-    temporary: the file was created as mkstemp does it, so even a part that looks like a word may be random
+    temporary: whether the file was created like a mkstemp file. If so, even a part that looks like a word may be random
     """
     text = "".join(c if c.isprintable() else "?" for c in name.decode(errors="replace"))
     if _FAN_OUT.fullmatch(text):
@@ -39,16 +39,16 @@ def _is_random(token: str) -> bool:
 
 
 class Kinds:
-    """The kinds of paths on one disk. Their number is bounded."""
+    """The path patterns, such as `wal/#.wal`, that were seen on one disk. Their number is limited."""
 
     def __init__(self) -> None:
         self._in: dict[str, set[str]] = {}
         self._count = 0
 
     def path(self, parts: list[str]) -> str:
-        """Join the kinds (see `kind_of`) of a file's directories and of the file into one path.
+        """Join the name patterns (see `kind_of`) of a file's directories and of the file into one path.
 
-        Once there are too many different kinds, a new kind and the rest of the path become `*`.
+        If there are already too many patterns, a new pattern and the rest of the path are replaced by `*`.
         """
         path = ""
         for part in parts:

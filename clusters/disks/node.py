@@ -1,4 +1,4 @@
-"""A file of a disk, and the steps that change names and extended attributes."""
+"""The inodes of a disk, and the changes to their directory entries and extended attributes."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ Entry = tuple[Node, bytes, Optional[Node]]
 
 @dataclass(frozen=True)
 class Xattr:
-    """A step that sets an extended attribute to its new value or, as an undo, to its old one. None removes it."""
+    """A change that sets an extended attribute, or removes it if `value` is None. Also used to undo a change."""
 
     node: Node
     name: bytes

@@ -1,4 +1,4 @@
-"""The disks of a cluster's nodes, one each, and the faults of disks."""
+"""Gives each node of a cluster its own disk, and injects disk faults."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ LOOK_S = 1.0
 
 
 class Disks:
-    """The disks of a cluster's nodes, with an asyncio interface. nemesis/nemesis.py defines the facts.
+    """The disks of a cluster's nodes, with an asyncio interface. nemesis/nemesis.py defines what the faults return.
 
-    private:    whether only commands made by `command` see the files
-    damaged:    the nodes with lasting damage
+    private:    whether the files are visible only to processes started with `command`
+    damaged:    the nodes whose files are permanently damaged
     filled:     the nodes whose disk a fault has ever made full
-    pass_syncs: whether sync() and syncfs() of the commands made by `command` reach the disks
-    look:       set by a cluster that must poll for exits; called before `excuses` changes for a node
+    pass_syncs: whether the disks receive the sync() and syncfs() calls of processes started with `command`
+    look:       a callback for clusters that must poll for exits; called before the result of `excuses` changes
     """
 
     def __init__(self, *, private: bool = True) -> None:
@@ -74,7 +74,10 @@ class Disks:
         return self._disks[node].command(command, pass_syncs=self.pass_syncs)
 
     async def namespace(self, node: str) -> str:
-        """Prepare a start as `command` does, and return the mount namespace that the node must join."""
+        """Return the mount namespace that a node must join to see its disk.
+
+        Like `command`, this first moves files that the mount hides onto the disk.
+        """
         await asyncio.to_thread(self._disks[node].take)
         return f"/proc/{self.pid(node)}/ns/mnt"
 
@@ -86,7 +89,7 @@ class Disks:
         await asyncio.to_thread(subprocess.run, command, capture_output=True, check=False)
 
     async def files(self, node: str) -> dict[str, tuple[str, int]]:
-        """Return where this machine can read each file, without the node's disk noticing (Daemon.files)."""
+        """Return {path: (host path, host inode)} for a node's files. Reading the host path bypasses the node's disk."""
         return dict((await self._each([node], lambda disk: disk.ask("files")))[0])
 
     async def sync(self) -> None:
@@ -122,7 +125,7 @@ class Disks:
         (self._failing.add if failing else self._failing.discard)(node)
 
     async def points(self, node: str) -> dict[str, int]:
-        """Return how often the node has come to each crash point."""
+        """Return how often the node has reached each crash point."""
         return dict((await self._each([node], Disk.points))[0])
 
     async def arm(
@@ -182,7 +185,7 @@ class Disks:
         return is_gone or node in self._failing or node in self.damaged
 
     def blame(self, node: str, logs: Sequence[bytes], code: int) -> str | None:
-        """Return the problem of this host that caused a node's exit, by its logs and exit code; else None."""
+        """Return the host problem that caused a node's exit, or None. Uses the node's logs and exit code."""
         if not self.filled:
             return reason(logs, code)
         # The logs cannot tell the fault from a host that is really full, so look at the host's disk.
@@ -191,14 +194,14 @@ class Disks:
         return disk_trouble(disk.path.parent) or reason(logs, code, was_filled=True)
 
     def expect_all(self) -> None:
-        """Raise ClusterError if a disk has ended although no fault ended it."""
+        """Raise ClusterError if the process that serves any of the disks has exited."""
         for node, disk in self._disks.items():
             if (code := disk.exit_code()) is not None:
                 why = KILLED if code in SIGKILL else f"its process ended with exit code {code}"
                 raise ClusterError(f"the disk of {node} ended: {why}")
 
     async def failure(self) -> ClusterError:
-        """Wait until a disk ends although no fault has ended it; return why."""
+        """Wait until the process that serves one of the disks exits, and return an error that says why."""
         while True:
             try:
                 self.expect_all()
@@ -315,7 +318,7 @@ class HasDisks(ABC):
         return node in self.damaged_nodes() and not await self._answers(node)
 
     async def _answers(self, node: str, for_s: float = 0.0) -> bool:
-        """Wait until a started node answers or ends. Return whether it answered, and still ran `for_s` later."""
+        """Wait until a started node answers or exits. Return True if it answers and still runs `for_s` later."""
         deadline_s = time.monotonic() + STARTED_WITHIN_S
         while await self._runs(node) and time.monotonic() < deadline_s:
             if node in await self.statuses():

@@ -1,8 +1,8 @@
-"""The parent of the programs on a disk: `python -m crosswind.clusters.disks.parent SCRATCH TEST_PID`.
+"""The parent process of the programs on a disk: `python -m crosswind.clusters.disks.parent SCRATCH TEST_PID`.
 
-Each line of its input is JSON: [command, environment], KILL or LEAVE. It adopts a command's orphans, kills them when
-the command ends, and then prints the exit code. If its input ends, the test was killed. Then it kills all its
-descendants, and removes the test's temporary directories.
+Each input line is JSON: [command, environment], KILL or LEAVE. This process adopts the orphans of each command. When
+the command exits, it kills them and prints the exit code. The end of the input means that the test was killed.
+This process then kills all its descendants, and removes the test's temporary directories.
 """
 
 from __future__ import annotations

@@ -132,14 +132,14 @@ class Points:
             return said
 
     def crash(self, turn_off: Callable[[], None]) -> None:
-        """Drop the held calls and turn the disk off, with no call in between."""
+        """Discard the blocked calls and turn the disk off, in one atomic step."""
         with self._changed:
             self._drop(lambda thread: True)
             turn_off()
             self.release()
 
     def _watch(self, first: Held) -> None:
-        """Answer the held calls of killed threads for as long as the disk is blocked at this crash point.
+        """While the disk is blocked at the call `first`, answer the blocked calls of threads that were killed.
 
         A killed thread cannot exit until its call has been answered.
         """

@@ -78,7 +78,7 @@ class State(NamedTuple):
     zeros: bool = False
 
     def before(self, end: int) -> State:
-        """Return this state without the changes from `end` on."""
+        """Return a copy of this state that has only the changes before position `end`."""
         return self._replace(end=min(self.end, end), journal=min(self.journal, end))
 
 
@@ -101,7 +101,7 @@ class Choice(NamedTuple):
 class _File:
     """The content of one file in a crash state.
 
-    The file has its durable bytes up to `solid_bytes`, and zeros after that. `sectors` are written on top of both.
+    The base is the file's durable bytes up to offset `solid_bytes`, followed by zeros. `sectors` overwrite that base.
     """
 
     size_bytes: int
@@ -156,10 +156,10 @@ class Crashed:
     def choose(self, most: int, seed: str, *, displace: bool = True) -> Choice:
         """Return the distinct crash states, the simplest first.
 
-        If there are more than `most`, return three fixed states and a sample that the seed chooses.
+        If there are more than `most`, return three fixed states and a random sample that depends on `seed`.
         displace: whether states with zero-filled appends replace other states of the sample, or are added to it.
-            The other states are drawn exactly as in the releases without zero-filled appends, so that a trial line
-            printed by such a release still reaches the state that failed
+            Older releases had no such states. The other states are sampled exactly as in those releases, so that a
+            CROSSWIND_TRIAL value from an older release still reproduces its failure
         """
         count = len(self.changes)
         everything, only_journal = State(0, count, count), State(0, 0, count)
@@ -183,7 +183,11 @@ class Crashed:
         turns = itertools.count()
 
         def draw(positions: list[int], places: int) -> int:
-            """Add at most `places` distinct states from `positions` to the sample, and return how many were added."""
+            """Add distinct states to the sample, and return how many were added.
+
+            positions: the candidates, as indices into `states`
+            places:    the maximum number of states to add
+            """
             had = len(found)
             for position in positions[: places * _COMPARED]:
                 is_compared = next(turns) * work < _MOST_WORK
@@ -203,7 +207,7 @@ class Crashed:
         )
 
     def build(self, state: State) -> Tree:
-        """Return a new tree in this state, with everything durable."""
+        """Return a new file tree with the content of a crash state. All of its data is durable."""
         tree, outcome = self._tree.successor(), self._outcome(state)
         copies = {
             node: replace(node, times_ns=[*node.times_ns], xattrs={**node.xattrs}) for node in self._nodes
@@ -230,7 +234,7 @@ class Crashed:
         return tree
 
     def describe(self, state: State) -> str:
-        """Describe which changes a crash state lacks, and which later change has reached the disk before them."""
+        """Describe which changes are missing in a crash state, and which later change has still reached the disk."""
         outcome = self._outcome(state)
         return self._describe_zeros(outcome) if outcome.zeroed else self._describe_missing(state, outcome)
 
@@ -267,7 +271,7 @@ class Crashed:
         return f"`{changes[earlier[0]]}`{more} missing, but the later `{changes[last]}` had reached the disk"
 
     def overtakers(self, state: State) -> list[int]:
-        """Return the positions of the changes that a state has, although it lacks an earlier one."""
+        """Return the log positions of the changes that have reached the disk although an earlier change has not."""
         outcome = self._outcome(state)
         return (
             outcome.arrived[bisect.bisect(outcome.arrived, outcome.missing[0]) :] if outcome.missing else []

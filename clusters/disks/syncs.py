@@ -48,14 +48,14 @@ _OLDEST_LINUX = (5, 8)
 
 
 def command(directory: "os.PathLike[str]") -> list[str]:
-    """Return the prefix that runs a command with its syncs passed on to the disk of this directory."""
+    """Return a command prefix that forwards a program's sync() and syncfs() calls to the disk at `directory`."""
     return [sys.executable, "-I", "-S", __file__, os.fspath(directory)]
 
 
 def log_of(directory: str) -> str:
-    """Return the path of the file that lists the paths written by a disk's programs.
+    """Return the path of a log that lists the files which programs on a disk have written.
 
-    The file is beside the disk's directory, and each path in it ends with a zero byte.
+    The log is next to the disk's directory. Each path in the log ends with a zero byte.
     """
     above, _, name = directory.rpartition("/")
     return f"{above}/.{name}.written"

@@ -60,12 +60,12 @@ class Lost:
 class Tree:
     """All files of a disk.
 
-    strict: only a directory's own sync makes its entries durable, which is the least that POSIX promises.
-        Otherwise there is one journal for all changes of names and sizes, as on ext4 and XFS. It is written when
-        a directory is synced, or a file that has changed more than bytes which were on the disk before.
+    strict: if true, a directory's entries become durable only when that directory is synced. POSIX promises no more.
+        If false, all changes of names and sizes share one journal, as on ext4 and XFS. Syncing a directory commits
+        the journal. So does syncing a file, unless its only changes overwrite bytes that were already on the disk.
 
-    changed:  the files whose attributes have changed since the journal was written
-    unsynced: after `follow`, the changes that a power failure may or may not take
+    changed:  the files whose attributes have changed since the last journal commit
+    unsynced: the log of changes that a power failure may lose; None until `follow` is called
     """
 
     def __init__(self, store: Path, uid: int, gid: int, *, strict: bool = False) -> None:
@@ -79,7 +79,7 @@ class Tree:
         self.changed: set[Node] = set()
 
     def follow(self) -> None:
-        """Make everything durable, and log the changes from now on. The log assumes a single journal, not `strict`."""
+        """Make everything durable, and start logging changes. The log assumes one journal, so `strict` must be off."""
         assert not self._strict
         self.sync_all()
         self.unsynced = Unsynced()
@@ -209,7 +209,7 @@ class Tree:
             self.unsynced.journal_written()
 
     def lose_power(self, seed: Torn) -> Lost:
-        """Undo the unsynced changes, and return what was lost. `seed` decides how many of them survive nevertheless."""
+        """Undo the unsynced changes, and return what was lost. With a `seed`, some of the changes may survive."""
         draw, zeros = Random(seed) if isinstance(seed, int) else None, seed == "zeros"
         before = self._contents()
         kept = draw.randint(0, len(self._journal)) if draw else len(self._journal) if zeros else 0
@@ -265,7 +265,10 @@ class Tree:
         return dict.fromkeys(node.content for node in self.nodes() if node.content is not None)
 
     def _settle(self, folder: Node) -> None:
-        """Make a directory's entries durable, and those of all directories that share an unsynced change with it."""
+        """Make a directory's entries durable.
+
+        If an unsynced change, such as a rename, also affects other directories, make their entries durable too.
+        """
         folders = {folder}
         while True:
             changed = [_folders(step) for step in self._journal]

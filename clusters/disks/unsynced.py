@@ -1,4 +1,4 @@
-"""The changes of a disk that no sync has made durable, oldest first. states.py makes crash states of them."""
+"""The log of a disk's unsynced changes, oldest first. states.py builds crash states from it."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ Change = Union[Write, Resize, Journaled]
 
 
 class Unsynced:
-    """The log of these changes. It keeps their bytes in memory."""
+    """The log of a disk's unsynced changes. It keeps the written bytes in memory."""
 
     def __init__(self) -> None:
         self.changes: list[Change] = []
@@ -88,7 +88,7 @@ class Unsynced:
         self.changes.append(Journaled(_call(step), step))
 
     def synced(self, content: Content) -> None:
-        """Forget the changes of a file's bytes and size."""
+        """Remove a file's writes and size changes from the log, because the file has been synced."""
         self.changes = [it for it in self.changes if isinstance(it, Journaled) or it.content is not content]
 
     def journal_written(self) -> None:

@@ -1,4 +1,4 @@
-"""Finds the log files that a class names, and the names that they get when they are rotated."""
+"""Finds the log files that a system's class declares, including their rotated versions."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _WILDCARDS = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*"}
 
 
 class Source(NamedTuple):
-    """A local path to a log. `inode` is the expected inode, for a path that may later lead to another file."""
+    """The local path of a log file. If set, `inode` is used to detect that the path now refers to another file."""
 
     path: str
     inode: int | None = None
 
 
 def log_of(file: str, wanted: Sequence[str]) -> str | None:
-    """Return the name of the wanted log to which a file belongs, also after rotation; None if there is no such log."""
+    """Return the name of the log that `file` is, or is a rotated version of. Return None if it is not in `wanted`."""
     for name in () if file in OUTPUT or file.endswith(_COMPRESSED) else wanted:
         if found := _expression(name).fullmatch(file):
             return found[1]
@@ -35,7 +35,10 @@ def log_of(file: str, wanted: Sequence[str]) -> str | None:
 
 
 def find(directory: Path, wanted: Sequence[str]) -> dict[str, Source]:
-    """Return the wanted files below a directory, by their paths in it. In `wanted`, that path may begin with "/"."""
+    """Return {path: Source} for the files below `directory` that match a pattern in `wanted`.
+
+    Patterns and returned paths are relative to `directory`, even if they begin with "/".
+    """
     found = {}
     for name in wanted:
         root = "/" * name.startswith("/")

@@ -31,7 +31,7 @@ Sources = Callable[[str], Awaitable[Mapping[str, Source]]]
 
 
 class LogFollower:
-    """The logs of the nodes that have log files or patterns."""
+    """Follows the logs of every node that has log files or log patterns in its settings."""
 
     def __init__(self, settings: Mapping[str, LogSettings], sources: Sources, copies: Path) -> None:
         self._sources = sources
@@ -58,7 +58,7 @@ class LogFollower:
             await asyncio.sleep(min(max(LOOK_S, PAUSE_TIMES * (time.monotonic() - began_s)), SLOWEST_S))
 
     async def read(self, nodes: Iterable[str] | None = None, *, ended: bool = False) -> None:
-        """Read the new lines of these nodes. `ended` says that they write nothing more until they are started again."""
+        """Read the new log lines of these nodes. Set `ended` if the nodes have exited and so write no more lines."""
         for name in self._nodes.keys() & (self._nodes if nodes is None else nodes):
             node = self._nodes[name]
             async with node.turn:
@@ -88,11 +88,11 @@ class LogFollower:
         return [self._nodes[node].copies / name.partition("/")[2] for name in sorted(self.sizes(node))]
 
     def sizes(self, node: str) -> dict[str, int]:
-        """Return {saved name: bytes} of the copies of a node's log files."""
+        """Return {file name: size in bytes} for the copies of a node's log files."""
         return dict(self._nodes[node].sizes) if node in self._nodes else {}
 
     def facts(self) -> Facts:
-        """Return {"logs": {node: what checkers/runs/logs.py judges}}; {} if no logs are followed."""
+        """Return {"logs": {node: the input for checkers/runs/logs.py}}, or {} if no logs are followed."""
         return {"logs": {name: node.facts() for name, node in self._nodes.items()}} if self._nodes else {}
 
 
@@ -161,10 +161,10 @@ class _NodeLogs:
 
 
 def _around(found: re.Match[str]) -> str:
-    """Return the line that contains a match, or the rest of the line from the match on if the match is far in.
+    """Return the log line that contains a match. If the match begins late in the line, omit the text before it.
 
-    A match that is far in would not be visible in a headline. The line must not start anywhere else, because a secret
-    that has lost its beginning or its name would not be masked.
+    Otherwise the match would not be visible in a headline. The line must not be cut anywhere else, because a secret
+    is not masked if its beginning or its name is missing.
     """
     start = found.start() if found.start() > EARLY_CHARACTERS else 0
     return "…" * (start > 0) + found.string[start : start + LINE_CHARACTERS].strip()

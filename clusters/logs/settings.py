@@ -1,4 +1,4 @@
-"""Checks the log settings of a class and its roles."""
+"""Validates the log settings of a system's class and of its roles."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from crosswind.system.description import Description
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """The log files of one node, and the patterns that no line of them or of its output may match."""
+    """The log files of one node, and the forbidden patterns. No line in these files or in its output may match one."""
 
     files: tuple[str, ...] = ()
     patterns: tuple[re.Pattern[str], ...] = ()

@@ -37,7 +37,7 @@ class _Read:
         return file.read(len(self.last)) == self.last
 
     def shared_with(self, file: BinaryIO) -> list[tuple[int, int]]:
-        """Return the leading marks whose checksums also match this file."""
+        """Return the longest prefix of `marks` whose checksums match the content of `file`."""
         at, checksum = file.seek(0), 0
         for number, mark in enumerate(self.marks):
             checksum, at = zlib.crc32(file.read(mark[0] - at), checksum), mark[0]
@@ -47,10 +47,10 @@ class _Read:
 
 
 class Tail:
-    """The files of one node.
+    """Reads the new lines in the log files of one node.
 
-    log_of(file): returns the log that a file belongs to
-    unreadable:   {file: why}, as of the last look at it
+    log_of(file): returns the name of the log that a file belongs to
+    unreadable:   {file: reason} for the files whose last read failed
     """
 
     def __init__(self, log_of: Callable[[str], str]) -> None:
@@ -61,9 +61,9 @@ class Tail:
         self.unreadable: dict[str, str] = {}
 
     def news(self, files: Mapping[str, Source], *, ended: bool) -> Iterator[tuple[str, bytes]]:
-        """Yield (log, its new complete lines) for the files.
+        """Yield (log name, the complete lines added since the last call) for the files.
 
-        ended: whether the writer has ended. A last line without a newline then counts as complete
+        ended: whether the writing process has exited. A last line without a newline then counts as complete
         """
         moved = []
         for name, file in self._opened(files):
@@ -90,7 +90,7 @@ class Tail:
         return {self._log_of(name) for name, read in gone if read.last and not read.complete}
 
     def _recognized(self, name: str, file: BinaryIO) -> _Read:
-        """Return how much of a file that seems new was already read, before the file was renamed or truncated."""
+        """Return how far a seemingly new file has already been read. It may be a renamed or truncated old file."""
         marks, log = [(0, 0)], self._log_of(name)
         copied = [(other, read) for other, read in self._reads.items() if self._log_of(other) == log]
         for _, read in [*self._gone, *copied]:

@@ -61,9 +61,10 @@ class Lease:
 
 
 def lease(nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = ()) -> Lease:
-    """Lease the first free block for these nodes, these (source, destination) links and at most one store.
+    """Lease the first free block of loopback addresses. Raises ClusterError if none of the 128 blocks is free.
 
-    Raises ClusterError if none of the 128 blocks is free.
+    dials:  the links, as (source, destination) pairs
+    stores: the object stores; at most one
     """
     reason = ""
     for number in range(BLOCKS):
@@ -86,7 +87,7 @@ def lease(nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (
 def plan(
     number: int, nodes: Sequence[str], dials: Sequence[Pair], stores: Sequence[str] = (), *, one_address: bool
 ) -> Book:
-    """Return the addresses of a block: on 127.77.number.0/24, or as ports of 127.0.0.1."""
+    """Return the addresses of a block. They are in 127.77.<number>.0/24, or all on 127.0.0.1 if `one_address`."""
     store_port = store_ports(number)[-1]
     if one_address:
         ports = iter(range(_ONE_ADDRESS_PORT + number * _ONE_ADDRESS_PORTS, 2**16))

@@ -28,8 +28,10 @@ runpy.run_module("{module}", run_name="__main__")
 
 
 def archive(sources: Mapping[str, Sequence[str]], *, compressed: bool = False) -> bytes:
-    """Return {package: patterns of its files} as a ZIP archive. Packages whose __init__.py is not among them get an
-    empty one. Raises ClusterError."""
+    """Return a ZIP archive of Python packages. Raises ClusterError.
+
+    sources: {package name: glob patterns of the files to include}. A missing __init__.py is added as an empty file
+    """
     files = {}
     for package, patterns in sources.items():
         spec = find_spec(package)

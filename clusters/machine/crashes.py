@@ -1,4 +1,4 @@
-"""Finds the message of a crash in a program's output, where a stack trace usually follows it."""
+"""Finds the crash message in a program's output. A stack trace usually follows that message."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def tail(log: bytes) -> list[str]:
 
 
 def excerpt(log: bytes, count: int) -> list[str]:
-    """Return the last lines of a log, after the message of a crash if that is further up."""
+    """Return the last `count` lines of a log. If a crash message comes earlier in the log, put it in front of them."""
     lines = tail(log)
     last, said = lines[-count:], message(lines)
     return last if said in " ".join(map(str.strip, last)) else [said, "…", *last]

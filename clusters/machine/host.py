@@ -75,11 +75,11 @@ def accept(listener: socket.socket) -> socket.socket | None:
 
 
 def trouble(directory: Path, code: int, *, was_filled: bool = False) -> str | None:
-    """Return the problem of this host that explains a process' exit, or None if there is none.
+    """Return the host problem that explains why a process exited, or None if there is none.
 
-    Such a problem is a full or read-only disk, too few file descriptors, or a kill from outside.
-    directory:  holds the data and logs of the process
-    was_filled: as in `reason`
+    Such a problem is a full or read-only disk, too few file descriptors, or a kill by another process.
+    directory:  the directory with the data and logs of the process
+    was_filled: see `reason`
     """
     return disk_trouble(directory) or reason(output(directory), code, was_filled=was_filled)
 
@@ -100,7 +100,7 @@ def disk_trouble(directory: Path) -> str | None:
 
 
 def output(directory: Path) -> list[bytes]:
-    """Return what a process with its logs in this directory has written to stdout and stderr."""
+    """Return the contents of stdout.log and stderr.log in a process' directory."""
     return [(directory / log).read_bytes() for log in ("stdout.log", "stderr.log")]
 
 
@@ -112,10 +112,10 @@ def last_line(logs: Sequence[bytes]) -> str:
 
 
 def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str | None:
-    """Return the problem of this host that a process' last log lines or exit code show, or None if they show none.
+    """Look for a host problem in the last log lines and the exit code of a process. Return the problem, or None.
 
-    was_filled: whether a fault has ever filled the disk of any node. A full disk in the logs is then not blamed on
-        the host
+    was_filled: whether a fault has ever filled the disk of any node. If so, a "disk full" error in the logs does not
+        count as a host problem
     """
     said = b"".join(log[-4096:] for log in logs)
     for number, why in _TROUBLES.items():
@@ -130,7 +130,7 @@ def obeyed(code: int | None) -> bool:
 
 
 def told_to_end(code: int) -> str | None:
-    """Return an explanation if this exit code suggests that another process told a serving node to end; else None."""
+    """Return an explanation if a node's exit code suggests that another process asked it to exit; else None."""
     said = f"another process told it to end, or it gave up by itself (exit code {code})"
     return said if code in _TOLD else None
 

@@ -18,7 +18,7 @@ class StandstillError(Exception):
 
 
 class RestlessError(Exception):
-    """Events go on without end, but no time passes."""
+    """Raised if events keep running while the simulated time does not advance."""
 
 
 class StormError(Exception):
@@ -34,8 +34,11 @@ START_NS = 1_000_000_000
 
 
 class Handle:
-    """The handle of a scheduled callback. Smaller than asyncio's own, since a run makes thousands, and
-    without context variables, which no simulated run uses."""
+    """The handle of a scheduled callback.
+
+    It is smaller than asyncio.Handle, because a run creates thousands. It has no context variables, because
+    simulations do not use them.
+    """
 
     __slots__ = ("args", "callback", "is_cancelled")
 
@@ -61,12 +64,13 @@ class HaltedError(Exception):
 
 
 class VirtualLoop:
-    """An event loop for asyncio's tasks, futures and timers, over discrete events. It has no sockets or
-    threads: code that asks for them gets an AttributeError.
+    """A discrete-event loop for asyncio's tasks, futures and timers.
+
+    It has no sockets or threads. Code that asks for them gets an AttributeError.
 
     now_ns:      the current time
-    is_halted:   whether `halt` was called, so that the run ends in the middle
-    most_events: a second may have so many events; if it has more twice in a row, the run ends with an error
+    is_halted:   whether `halt` was called to end the run early
+    most_events: the limit of events per simulated second. Exceeding it twice in a row ends the run with an error
 
     Nodes, network and disks use `at` directly, without a handle, which keeps the simulator fast. Events due
     at the same time run in the order in which they were scheduled.
@@ -83,7 +87,7 @@ class VirtualLoop:
         self._trouble: BaseException | None = None
 
     def at(self, time_ns: int, callback: Callable[..., Any], *args: Any) -> None:
-        """Schedule callback(*args) for that time, or for now if it is past."""
+        """Schedule callback(*args) to run at `time_ns`, or at the current time if `time_ns` is in the past."""
         self._asked += 1
         now_ns = self.now_ns
         heappush(self._events, (time_ns if time_ns > now_ns else now_ns, self._asked, callback, args))
@@ -104,8 +108,10 @@ class VirtualLoop:
             events._set_running_loop(before)
 
     def _run(self, task: asyncio.Task[Any]) -> None:
-        """Run events until the task is done. Raises RestlessError if the clock stands still, StormError if it
-        hardly moves."""
+        """Run events until the task is done.
+
+        Raises RestlessError if the simulated time stops advancing, and StormError if it advances too slowly.
+        """
         was_slow = False
         while not task.done():
             since_ns = self.now_ns

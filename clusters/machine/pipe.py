@@ -24,13 +24,13 @@ Tell = Callable[[Message], None]
 
 
 class Pipe:
-    """The requesting end, to a process whose stdin and stdout are pipes (with LINE_BYTES as their limit).
+    """Sends requests to a child process. Its stdin and stdout must be pipes with the buffer limit LINE_BYTES.
 
-    who:           its name in errors
-    news(message): called with each line that answers no request
-    last_words():  text to add to an error that says it has ended
-    crash():       its traceback, if an unexpected error has ended it
-    ended(error):  called when it has ended, also after `close`
+    who:           the name of the process in error messages
+    news(message): called with each message that is not an answer to a request
+    last_words():  returns text to append to the error that reports the exit of the process
+    crash():       returns the traceback if the process has crashed
+    ended(error):  called when the process has exited, even after `close`
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class Pipe:
             self._process.stdin.write(json.dumps({"id": 0, "verb": verb, **arguments}).encode() + b"\n")
 
     async def close(self, ended_within_s: float) -> None:
-        """Ask the process to end, and kill it if it does not in time."""
+        """Ask the process to exit, and kill it if it is still running after `ended_within_s`."""
         assert self._process.stdin is not None
         self._process.stdin.write(GOODBYE)
         self._process.stdin.close()
@@ -139,9 +139,9 @@ def _error(message: str, crash: str) -> ClusterError:
 
 
 async def serve(requests: asyncio.StreamReader, verbs: object, tell: Tell) -> bool:
-    """Answer each request by calling the coroutine of `verbs` that it names.
+    """Answer each request by calling the async method of `verbs` that the request names.
 
-    Return when there are no more requests: True if the other end said goodbye, False if it just disappeared.
+    Return when there are no more requests: True if the sender sent GOODBYE, False if the pipe closed without it.
     """
     answering: dict[asyncio.Task[None], None] = {}
     try:

@@ -1,4 +1,4 @@
-"""Finds the descendants of a process, and stops them although they fork meanwhile."""
+"""Finds the descendants of a process, and stops them with SIGSTOP even if they keep forking."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 
 
 class Entry(NamedTuple):
-    """A row of the process table. started: in clock ticks since boot"""
+    """A row of the process table. `started` is the start time, in clock ticks since boot."""
 
     parent: int
     group: int
@@ -49,16 +49,16 @@ def table() -> dict[int, Entry]:
 
 
 def descendants(root: int) -> Tree:
-    """Return the children of a process, theirs, and so on."""
+    """Return {pid: parent's pid} for all descendants of a process."""
     if _LISTS_CHILDREN:
         return _walk(dict.fromkeys(_children(root), root), _children)
     return {pid: parent for pid, parent in family([root]).items() if pid != root}
 
 
 def family(roots: Iterable[int]) -> Tree:
-    """Return the processes in `roots` and their descendants, for processes that have no reaper (reaper.py).
+    """Return the processes in `roots` and their descendants. Use this if no reaper (reaper.py) adopts their orphans.
 
-    An orphan is included if one of these processes has created its session or process group.
+    An orphan is included if one of the returned processes created the orphan's session or process group.
     """
     entries = table()
     below = defaultdict(list)
@@ -75,8 +75,10 @@ def family(roots: Iterable[int]) -> Tree:
 
 
 def process_state(pid: int) -> str:
-    """Return the kernel's letter for what a process is doing, or "" if there is none. It is stopped (T) or a
-    zombie (Z) only when all its threads are."""
+    """Return the kernel's one-letter state of a process, or "" if the process does not exist.
+
+    The state is T (stopped) or Z (zombie) only if no thread of the process is still active.
+    """
     if not _HAS_PROC:
         return _ps("-o", "stat=", "-p", str(pid)).strip()[:1]
     threads = [_stat(f"/proc/{pid}/task/{thread}") for thread in _list(f"/proc/{pid}/task")]

@@ -50,11 +50,11 @@ def temporary(*, in_memory: bool = False) -> TemporaryDirectory[str]:
 
 
 def clear(within_s: float = 0.0, parent: int | None = None) -> None:
-    """Remove this user's temporary directories whose processes have ended.
+    """Remove this user's temporary directories whose processes have exited.
 
     within_s: how long to retry, because the nodes' disks (disks/) in the directories take a moment to unmount
-    parent:   the pid of our parent, whose exit to wait for first. An ending parent closes its pipes to us before it
-        releases its locks
+    parent:   the pid of the parent process. If given, first wait for its exit, because an exiting parent closes its
+        pipes before it releases its locks
     """
     deadline_s = time.monotonic() + within_s
     # We get a new parent while the last threads of the old one are still ending, so os.getppid would tell too soon.
@@ -69,7 +69,7 @@ def clear(within_s: float = 0.0, parent: int | None = None) -> None:
 
 
 def link_of(token: str) -> Path:
-    """Return the path of a token's link. It is in /tmp, so that any user can create it on any machine."""
+    """Return the path of the symbolic link for `token`. It is in /tmp, so any user can create it on any machine."""
     return Path("/tmp", f"crosswind-ssh-{token}")
 
 
@@ -85,7 +85,7 @@ def link(token: str, directory: Path) -> Path:
 
 
 def _leave_when_asked() -> None:
-    """Have signals that end this process call `leave`, unless the program handles them itself."""
+    """Install `leave` as the handler for SIGTERM and SIGHUP, unless the program has set its own handler."""
     with contextlib.suppress(ValueError):  # only the main thread may
         for number in (signal.SIGTERM, signal.SIGHUP):
             if signal.getsignal(number) is signal.SIG_DFL:
@@ -93,7 +93,7 @@ def _leave_when_asked() -> None:
 
 
 def leave(number: int, frame: object) -> None:
-    """Handle a signal: start a process that cleans up after this one, then die of the signal at once."""
+    """Handle a signal: start a cleanup process, and then let the signal terminate this process at once."""
     code = f"import sys; from {__name__} import clear; sys.stdin.read(); clear({UNMOUNTED_WITHIN_S}, {os.getpid()})"
     subprocess.Popen(
         [sys.executable, "-c", code],

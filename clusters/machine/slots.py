@@ -1,9 +1,9 @@
-"""Leases the subnets of the harness' own Docker clusters, so that parallel runs never share any.
+"""Leases subnets for Crosswind's own Docker clusters, so that parallel runs never share a subnet.
 
-Slot S has the compose project crosswind-S and the networks 10.10.S.0/24, 10.20.S.0/24 and so on. Slot 0
+Slot S has the Compose project crosswind-S and the networks 10.10.S.0/24, 10.20.S.0/24 and so on. Slot 0
 belongs to `make sim-up`; only a run that attaches to that cluster leases it.
-A lease is an flock on a file. The kernel releases it when the harness and its supervisor have both ended:
-whatever a free slot still has on the engine was left behind by a run that was killed.
+A lease is an flock on a file. The kernel releases it when the harness and its supervisor have both exited.
+So if a free slot still has Docker objects, a killed run has left them behind.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def attach() -> Slot:
 
 
 def lease_number(number: int) -> Slot | None:
-    """Lease this slot; return None if a run of this user has it. Raises ClusterError."""
+    """Lease the slot `number`, or return None if another run of this user holds it. Raises ClusterError."""
     lock_fd = os.open(own_directory(LOCKS) / str(number), os.O_CREAT | os.O_RDWR | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -18,11 +18,11 @@ LOGS = ("stdout.log", "stderr.log")
 
 
 def kill_nodes_in(directory: Path) -> None:
-    """Kill the remaining processes of the nodes in or below a directory, after their reapers were killed.
+    """Kill the leftover processes of the nodes whose directories are in `directory`, after their reapers were killed.
 
-    A node's process is recognised by the environment variable MARK, or by an stdout or stderr that is the node's log.
-    Both signs are needed: servers that set their title overwrite the environment, and daemons close their output.
-    The working directory is not used as a sign, because a user's shell may have the same one.
+    A process belongs to a node if it has the environment variable MARK, or if its stdout or stderr is the node's log.
+    Both tests are needed: servers that set their title overwrite the environment, and daemons close their output.
+    The working directory is not tested, because a user's shell may have the same one.
     """
     directory = directory.resolve()
 

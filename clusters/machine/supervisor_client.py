@@ -18,11 +18,11 @@ ENDED_WITHIN_S = 15.0
 
 
 class Supervision:
-    """A running supervisor. It ends with `close`, or with this process.
+    """A running supervisor process. It exits when `close` is called or when this process exits.
 
-    on_exit(facts): called with {"node", "time_ns", "code"} when a process ends although nothing asked it to
-    on_end(error):  called when the supervisor itself has ended, also after `close`
-    on_news(news):  called with each of its other notifications
+    on_exit(facts): called with {"node", "time_ns", "code"} when a supervised process exits unexpectedly
+    on_end(error):  called when the supervisor itself has exited, even after `close`
+    on_news(news):  called with every other notification from the supervisor
     """
 
     def __init__(
@@ -56,9 +56,9 @@ class Supervision:
     ) -> Supervision:
         """Start a supervisor.
 
-        log:      the file for its own errors
-        project:  a Docker Compose project that it removes if this process ends without calling `close`
-        keep_fds: file descriptors that stay open as long as it runs, such as the lock of a lease
+        log:      the file for the supervisor's stderr
+        project:  a Docker Compose project that the supervisor removes if this process exits without calling `close`
+        keep_fds: file descriptors that stay open as long as the supervisor runs, such as the lock of a lease
         """
         with log.open("ab") as errors:
             process = await asyncio.create_subprocess_exec(
@@ -88,7 +88,7 @@ class Supervision:
 
 
 def _last_traceback(log: Path) -> str:
-    """Return a log from its last traceback on, or "" if it has none."""
+    """Return the last traceback in a log and all text after it, or "" if the log has no traceback."""
     with contextlib.suppress(OSError):
         _, heading, rest = log.read_text(errors="replace").rpartition("Traceback (most recent call last):")
         return heading and heading + rest.rstrip()

@@ -59,7 +59,7 @@ async def time_this_loop(path: Path, now_ns: int) -> None:
 
 
 def _waited_ns() -> dict[str, int]:
-    """Return {pid of a node's command: the total time for which its first thread has waited for a CPU}."""
+    """Return {pid: total time spent waiting for a CPU} for each node's main process. Only its main thread counts."""
     waited = {}
     with contextlib.suppress(OSError):  # not on Linux
         # The supervisor's children are reapers (reaper.py), and one of them is our parent.
@@ -72,8 +72,10 @@ def _waited_ns() -> dict[str, int]:
 
 
 def _time_syncs(probe_fd: int, file: TextIO) -> None:
-    """Report slow syncs as lag, since a follower answers only after a sync. Only the time beyond a normal
-    sync counts: otherwise a healthy disk would extend every time limit."""
+    """Sync a file repeatedly, and report slow syncs as lag, because a follower answers only after a sync.
+
+    Only the time above NORMAL_SYNC_NS counts. Otherwise even a healthy disk would extend every time limit.
+    """
     while True:
         began_ns = time.monotonic_ns()
         os.pwrite(probe_fd, began_ns.to_bytes(8, "little"), 0)
@@ -83,7 +85,7 @@ def _time_syncs(probe_fd: int, file: TextIO) -> None:
 
 
 def _report(file: TextIO, due_ns: int) -> int:
-    """Log the lag if `due_ns` is too long past, and return the current time in ns."""
+    """Log the delay since `due_ns` if it exceeds REPORTED_LAG_NS. Return the current time in ns."""
     now_ns = time.monotonic_ns()
     if now_ns - due_ns > REPORTED_LAG_NS:
         file.write(f"[{now_ns}, {now_ns - due_ns}]\n")

@@ -19,7 +19,7 @@ CGROUP = Path("/sys/fs/cgroup")
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The machine at one moment. busy_s: the CPU time used so far on the cores that this process may use"""
+    """A sample of CPU and memory use. `busy_s` is the CPU time used so far on the cores available to this process."""
 
     at_s: float
     cores: float
@@ -28,7 +28,7 @@ class Reading:
 
 
 def read_machine(cgroup: Path = CGROUP) -> Reading:
-    """Return a reading within the limits of this process' affinity and of its container."""
+    """Measure CPU and memory use. Count only what this process' CPU affinity and container limits allow it to use."""
     times = psutil.cpu_times(percpu=True)
     ours = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else range(len(times))
     cpus = [cpu._asdict() for number, cpu in enumerate(times) if number in ours] or [times[0]._asdict()]

@@ -1,4 +1,4 @@
-"""The ends of links: network namespaces and their addresses."""
+"""The endpoints of network links: network namespaces and their addresses."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ CLIENTS = "client"
 
 @dataclass(frozen=True)
 class End:
-    """A node's place in the network, or the clients'.
+    """An endpoint of network links: a node, or the clients.
 
-    namespace: the path of its network namespace, as the shaper sees it; "": it has none of its own, so both
-        directions of its links are shaped at the other end
-    published: ports of the machine that lead to it, as (protocol, number, whether for IPv6)
-    container: the id of its container. Then the namespace is /proc/PID/ns/net, and may vanish at any time
+    namespace: the path of its network namespace, as the shaper sees it. If "", the endpoint has no namespace, and
+        both directions of its links are shaped at the other endpoint
+    published: the machine's ports that are forwarded to the endpoint, as (protocol, port number, is IPv6)
+    container: the id of its container, if any. The namespace is then /proc/PID/ns/net, and may vanish at any time
     """
 
     namespace: str

@@ -1,4 +1,4 @@
-"""Faults on the links between network namespaces, each with its proof. The shaper (shaper/) carries them out."""
+"""Injects faults on links between network namespaces, and collects evidence of their effect. Uses shaper/ for both."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 
 class Links(ABC):
-    """The links of a cluster. The verbs of faults are those of HasNetwork."""
+    """The network links of a cluster. HasNetwork uses them to implement its fault methods."""
 
     def __init__(self) -> None:
         self.seen_within_s = SEEN_WITHIN_S  # 0 for callers that cause traffic only after a fault has begun
@@ -61,17 +61,17 @@ class Links(ABC):
 
     @abstractmethod
     async def ask(self, verb: str, **arguments: Any) -> Any:
-        """Return the answer to a request of shaper/verbs.py."""
+        """Send a request to the packet shaper, and return the answer. shaper/verbs.py defines the requests."""
 
     async def still_harmed(self) -> list[str]:
         harmed = await self.ask("harmed")
         return [f"{link} is still harmed: {', '.join(faults)}" for link, faults in harmed.items()]
 
     async def poll(self, node: str, ask: Callable[[], Awaitable[T]]) -> T | None:
-        """Send a node a status request of the harness, and return the answer.
+        """Call `ask` to request a node's status for the harness, and return the answer.
 
-        While the clients' link to the node has a fault, return None instead, since the request's packets would count
-        as proof of the fault.
+        If the link between the clients and the node has a fault, send nothing and return None. Otherwise the request's
+        packets would count as evidence that the fault affected the clients.
         """
         if reset_s := self._reset_s.get(node):
             await asyncio.sleep(reset_s + BETWEEN_RESETS_S - time.monotonic())
@@ -94,13 +94,13 @@ class Links(ABC):
         await self.ask("harm", links=list(links), faults=dict(faults))
 
     async def heal(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
-        """End faults; return their counts."""
+        """End faults on these links, and return the faults' counters."""
         await self.ask("heal", links=list(links), faults=list(faults))
         self._of_clients -= {(link, fault) for link in links for fault in faults}
         return await self.counts(links, faults)
 
     async def counts(self, links: Sequence[Pair], faults: Collection[str]) -> Facts:
-        """Return {"a->b": what these faults have counted since they began}."""
+        """Return {"a->b": counters} for these links. The counters cover the time since each fault began."""
         facts = {f"{a}->{b}": {PROOFS[fault]: 0 for fault in faults} for a, b in links}
         for fault in faults:
             counted = await self.ask("counts", links=list(links), fault=fault)
@@ -118,9 +118,9 @@ class Links(ABC):
         return await until(lambda: self.counts(links, faults), self.seen_within_s, POLL_S, are_seen)
 
     async def reset(self, links: Sequence[Pair]) -> Facts:
-        """Reset the connections of each link (a, b) at b, and return the counts.
+        """Reset the TCP connections of each link (a, b) in b's namespace. Return the number of resets for each link.
 
-        If b is the clients, reset the connections at the node instead, so that the clients receive a TCP reset.
+        If b is CLIENTS, reset the connections in the node's namespace instead, so that the clients receive a TCP reset.
         """
         once = {frozenset(link): link for link in reversed(links)}.values()
         at: dict[str, dict[str, str]] = {}  # {node: {peer: their link}}
@@ -162,11 +162,11 @@ class Network(Links):
         command: Sequence[str] = COMMAND,
         program: bytes = b"",
     ) -> Network:
-        """Start the shaper. Raises ClusterError.
+        """Start the packet shaper. Raises ClusterError.
 
-        delay_ms: one way between any two nodes, at all times
-        ended:    called if the shaper dies or stands still
-        program:  what the command reads first
+        delay_ms: the constant one-way delay between any two nodes
+        ended:    called if the shaper exits or hangs
+        program:  bytes to write to the stdin of `command` before the first request, such as the shaper's code
         """
         process = await asyncio.create_subprocess_exec(
             *command,
@@ -196,9 +196,9 @@ class Network(Links):
         await self._pipe.close(STANDS_STILL_S)
 
     async def move(self, ends: Mapping[str, End], others: Collection[str] = ()) -> None:
-        """Tell the shaper the current namespaces and addresses of the links' ends, so that active faults still apply.
+        """Send the endpoints' current namespaces and addresses to the shaper, so that active faults still apply.
 
-        others: the addresses of the containers that are not ends of links
+        others: the addresses of the containers that are not endpoints of any link
         """
         await self.ask("move", ends={name: asdict(end) for name, end in ends.items()}, others=list(others))
 

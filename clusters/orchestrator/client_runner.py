@@ -1,6 +1,6 @@
-"""Runs clients and observers in a container for a harness outside. It is started with `python -m`.
+"""Runs clients and observers inside a container, for a harness that runs outside it. Start it with `python -m`.
 
-It takes requests on stdin and answers on stdout (pipe.py). Both are sent as [class name, fields].
+It reads requests from stdin and answers on stdout (pipe.py). Requests and answers are encoded as [class name, fields].
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def unpack(packed: list[Any]) -> Any:
 
 
 class Carrier:
-    """Answers requests: each public coroutine is a verb. Clients are known by their ids."""
+    """Answers the harness' requests, with one public async method per request type. Clients are looked up by id."""
 
     def __init__(self, tls: Tls | None) -> None:
         self._tls = tls
@@ -46,12 +46,15 @@ class Carrier:
         self._observer: Observer | None = None
 
     async def open(self, service: Service, client_id: str, deadline_s: float, **how: Any) -> dict[str, Any]:
-        """Open a client, and pass `how` on to the service's client class."""
+        """Open a client for a service. Extra keyword arguments are passed to the client's constructor."""
         self._clients[client_id] = _CLIENTS[service](client_id=client_id, tls=self._tls, **how)
         return await _fate(self._clients[client_id].open(deadline_s))
 
     async def submit(self, client_id: str, request: list[Any], ask_twice: bool) -> dict[str, Any]:
-        """Submit a client's request. Return {"answer"}, or {"refused" or "unresolved": the reason, "node"}."""
+        """Submit a client's request, and return a dict with the outcome.
+
+        The dict is {"answer": …} on success. Otherwise it has "node", and the reason under "refused" or "unresolved".
+        """
         return await _fate(self._client(client_id).submit(unpack(request), ask_twice=ask_twice))
 
     async def close(self, client_id: str) -> None:
@@ -59,7 +62,7 @@ class Carrier:
         del self._clients[client_id]
 
     async def observe(self, **how: Any) -> None:
-        """Start an observer, and pass `how` on to Observer."""
+        """Create an Observer with the given keyword arguments."""
         self._observer = Observer(tls=self._tls, **how)
 
     async def serving(self, node: str, within_s: float) -> bool:

@@ -71,12 +71,12 @@ def environment(slot: int) -> dict[str, str]:
 
 
 def exec_command(container: str, argv: Sequence[str], *, user: str = "") -> list[str]:
-    """Return a command that runs in a container with our stdin and stdout."""
+    """Return a `docker exec` command that runs `argv` in a container, connected to the caller's stdin and stdout."""
     return ["docker", "exec", "-i", *(["-u", user] if user else []), container, *argv]
 
 
 def check_checkout() -> None:
-    """Raise ClusterError in an installed package, which has no compose files."""
+    """Raise ClusterError unless Crosswind runs from a source checkout. The installed package has no Compose files."""
     if not FILE.exists():
         raise ClusterError(
             "the installed package has no images or compose files; run this from a checkout of Crosswind"
@@ -102,7 +102,10 @@ def check_images() -> None:
 
 
 def on_disks(disks: Mapping[str, Path], into: Path) -> Path:
-    """Write a Compose override that puts each node's WAL on its disk, but not its event log. Return the file."""
+    """Write a Compose override file that puts each node's WAL on the node's disk, and return the file's path.
+
+    The event logs stay outside the disks.
+    """
     nodes = {
         node: {
             "environment": {"DATA_DIR": "/data/disk", "EVENT_DIR": "/data"},
@@ -125,8 +128,9 @@ def on_disks(disks: Mapping[str, Path], into: Path) -> Path:
 async def create(project: str, env: Mapping[str, str], *, realtime: bool, more: Sequence[Path] = ()) -> None:
     """Create the project's containers, networks and volumes, without starting them. Raises ClusterError.
 
-    realtime: the engine lets the gateway use real-time scheduling. more: further compose files
-    Ignores the user's .env.
+    The user's .env file is ignored.
+    realtime: whether the Docker engine lets the gateway use real-time scheduling
+    more:     additional Compose files
     """
     files = [FILE, *([REALTIME] if realtime else []), *more]
     options = ["--env-file", os.devnull, "--profile", "harness"]

@@ -25,7 +25,7 @@ START_TIMEOUT_S = 60.0
 
 
 class Deployment:
-    """A running Docker cluster. nodes, workers: the containers with gRPC services."""
+    """A running Docker cluster. `nodes` and `workers` name the containers that have gRPC services."""
 
     def __init__(
         self, engine: Engine, slot: Slot, data_dir: Path, nodes: Sequence[str], workers: Sequence[str]
@@ -101,7 +101,7 @@ class Deployment:
             self.shaping.gone()
 
     async def _keep_counts(self, site: str) -> None:
-        """Remember the bytes counted since a cut began, since the counters end with the container."""
+        """Save the byte counters of the cut links to a site, because the counters are lost when its container exits."""
         with contextlib.suppress(ClusterError):
             counts = await self.firewall.counts([link for link in self.cut_from if link[1] == site])
             for link, (held_bytes, passed_bytes) in counts.items():

@@ -105,7 +105,7 @@ class DockerCluster(Observed, HasDisks):
 
     @staticmethod
     def check() -> None:
-        """Raise ClusterError without a checkout, a Docker engine or current images."""
+        """Raise ClusterError unless there is a source checkout, Docker is running, and the images are up to date."""
         compose.check_checkout()
         Engine().close()
         compose.check_images()
@@ -113,8 +113,10 @@ class DockerCluster(Observed, HasDisks):
     # Starting and stopping.
 
     async def start(self) -> None:
-        """Return when every control-plane node serves. Raises ClusterError with the name and the last log
-        lines of a node that does not, after removing everything."""
+        """Start the cluster, and wait until every control-plane node is ready.
+
+        If a node fails to start, remove everything, and raise ClusterError with the node's name and last log lines.
+        """
         if self._up is not None:
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
@@ -153,7 +155,7 @@ class DockerCluster(Observed, HasDisks):
             await up.close()
 
     async def failure(self) -> ClusterError:
-        """Wait until the cluster fails for a reason outside the system and its faults; return the reason."""
+        """Wait for a failure that neither the system under test nor a fault has caused, and return it as an error."""
         up = self._running("failure")
         tasks = [asyncio.create_task(it.failure()) for it in (self._disks, up.containers) if it]
         for task in tasks:
@@ -187,7 +189,7 @@ class DockerCluster(Observed, HasDisks):
     # Addresses and state.
 
     def addresses(self, site: str) -> dict[str, str]:
-        """Return {control-plane node: "host:port"}, the same for every site."""
+        """Return {control-plane node: "host:port"}. The result does not depend on `site`."""
         return {node: f"{node}:{compose.GRPC_PORT}" for node in self.nodes}
 
     def worker_addresses(self, site: str) -> dict[str, str]:
@@ -226,7 +228,7 @@ class DockerCluster(Observed, HasDisks):
     # Links.
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        """Drop all packets on these links. Raises ClusterError for a cut of messages, which is not supported."""
+        """Drop all packets on these links. Raises ClusterError if `kind` is not "packets"."""
         if kind != "packets":
             raise ClusterError(f"the Docker cluster cannot cut {kind}, only packets")
         up = self._running("cut")
@@ -244,7 +246,7 @@ class DockerCluster(Observed, HasDisks):
         return facts
 
     async def link_evidence(self, links: Sequence[Pair]) -> Facts:
-        """Return the bytes that these links have held and passed since their cut. All packets count."""
+        """Return how many bytes each link has dropped and passed since it was cut. Packets of every type count."""
         up = self._running("link_evidence")
         counts = await up.firewall.counts([*links, *_reversed(links)])
         facts = {}

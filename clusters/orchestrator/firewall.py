@@ -1,7 +1,7 @@
-"""Cuts links between containers: packets dropped where they arrive, in each node's network namespace.
+"""Cuts links between containers by dropping incoming packets in each node's network namespace.
 
-A cut of a->b drops and counts, at b, all packets from a's address. The count is the proof. The harness uses
-nsenter if the containers run on this host, and the engine otherwise (Docker Desktop).
+To cut a->b, a rule at b drops and counts all packets from a's address. The count proves that the cut had an effect.
+The harness uses nsenter if the containers run on this host, and the Docker API otherwise (Docker Desktop).
 """
 
 from __future__ import annotations
@@ -71,8 +71,10 @@ class Firewall:
         await self._change(links, cut=False)
 
     async def counts(self, links: Sequence[Pair]) -> dict[Pair, tuple[int, int]]:
-        """Return {link: (bytes dropped, bytes passed)} since the destination was prepared, or (0, 0) if it
-        does not run."""
+        """Return {link: (bytes dropped, bytes passed)}, counted since `prepare` was called for the link's destination.
+
+        The counts are (0, 0) if the destination is not running.
+        """
         sites = list(dict.fromkeys(b for _, b in links))
         listed = dict(zip(sites, await asyncio.gather(*map(self._list, sites)), strict=True))
         return {(a, b): listed[b].get(self._homes[a], (0, 0)) for a, b in links}
@@ -125,8 +127,10 @@ class Firewall:
         await self._run(site, ["iptables-restore", "-w", "--noflush"], text)
 
     async def _run(self, site: str, argv: Sequence[str], text: str = "") -> str:
-        """Run a command with `text` as its input; return its output, or "" if the site does not run or
-        ends."""
+        """Run a command in a site's network namespace, with `text` as its input, and return the output.
+
+        Return "" if the site's container is not running, or exits during the command.
+        """
         condition = self._conditions.get(site)
         if condition is None:
             return ""

@@ -63,7 +63,7 @@ def node_environment(name: str, cluster_id: str, seed: int, place: Place) -> dic
 
 
 def client_tls(env: Mapping[str, str]) -> Tls | None:
-    """Return our clients' credentials if nodes with these variables need them. Raises ClusterError."""
+    """Return the clients' TLS credentials, or None if the environment does not enable TLS. Raises ClusterError."""
     try:
         return tls_from_env({**os.environ, **env}, "client")
     except SettingError as error:

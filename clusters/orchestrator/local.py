@@ -109,8 +109,10 @@ class LocalCluster(Observed, Supervised):
     # Starting and stopping.
 
     async def start(self) -> None:
-        """Return when every control-plane node serves and the store has its bucket. Raises ClusterError
-        with the name and the last log lines of a node that does not, after stopping everything."""
+        """Start the cluster, and wait until every control-plane node is ready and the store has its bucket.
+
+        If a node fails to start, stop everything, and raise ClusterError with the node's name and last log lines.
+        """
         try:
             await self._open()
             await self._ask("measure", path=str(self._data_dir / host.LAG))
@@ -175,7 +177,7 @@ class LocalCluster(Observed, Supervised):
         retry: bool = False,
         service: Service = "control-plane",
     ) -> Client | ObjectClient:
-        """Return a client at this site. retry: ignored for workers, which have no sessions."""
+        """Return a client at this site. `retry` is ignored for the service "workers", which has no sessions."""
         if service == "workers":
             workers = self.worker_addresses(site)
             return ObjectClient(
@@ -205,7 +207,7 @@ class LocalCluster(Observed, Supervised):
         return self._observer
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:
-        """Cut links. Raises ClusterError for a cut of messages if the connections are encrypted."""
+        """Cut links. Raises ClusterError if `kind` is "messages" and the connections are encrypted."""
         if kind == "messages" and self._tls is not None:
             raise ClusterError(
                 "with TLS_DIR set, the proxies cannot see the encrypted messages, so only packets can be cut"
@@ -319,7 +321,7 @@ class LocalCluster(Observed, Supervised):
                 )
 
     async def _serves(self, name: str) -> bool:
-        """Return whether a process serves, after a short wait."""
+        """Return whether a process is ready to answer requests. This may wait briefly."""
         if name not in self.services:
             return bool(self._observer and await self._observer.serving(name, timeout_s=0.5))
         serving = await asyncio.to_thread(object_store.serves, self._grpc[name])

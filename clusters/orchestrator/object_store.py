@@ -1,6 +1,6 @@
-"""The local cluster's object store, one process under the name minio: MinIO, or SeaweedFS where there is none.
+"""The local cluster's object store: MinIO, or SeaweedFS if MinIO is not installed. The process is always named minio.
 
-Neither server reads the other's files, so a directory with data keeps the server that wrote it.
+The two servers cannot read each other's files, so an existing data directory always uses the server that wrote it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ def installed() -> dict[str, str]:
 
 
 def program(directory: Path | None = None) -> str:
-    """Return the path of the server for this directory. Raises ClusterError if it or its client is not installed."""
+    """Return the path of the server program to use for a data directory.
+
+    Raises ClusterError if that program or the client library boto3 is not installed.
+    """
     servers = installed()
     if not servers or find_spec("boto3") is None:
         raise ClusterError(
@@ -77,9 +80,10 @@ def description() -> str:
 
 
 def command(address: str, block: int, directory: Path) -> list[str]:
-    """Return the command that starts the store. Raises ClusterError if it is not installed.
+    """Return the command that starts the store. Raises ClusterError if the store is not installed.
 
-    address: "ip:port" of its S3 server. block: the number of the cluster's block of addresses.
+    address: the "ip:port" of the S3 server
+    block:   the number of the cluster's address block
     """
     path = program(directory)
     if Path(path).name == _WEED:

@@ -62,8 +62,10 @@ class Observer:
         return bool(answer.status == health_pb2.HealthCheckResponse.SERVING)
 
     async def status(self, node: str) -> dict[str, Any] | None:
-        """Return {node, boot, term, role, leader, commit_index, applied_index, last_log_index}, or None
-        without an answer within 0.3 s."""
+        """Return a node's status, or None if the node does not answer within 0.3 s.
+
+        The keys are node, boot, term, role, leader, commit_index, applied_index and last_log_index.
+        """
         channel = self._channels[node]
         stub: Any = orchestrator_pb2_grpc.OrchestratorServiceStub(channel)  # type: ignore[no-untyped-call]
         request = orchestrator_pb2.StatusRequest(cluster_id=self._cluster_id)
@@ -94,7 +96,7 @@ class Observer:
 
 
 class Observed:
-    """A base for clusters that ask their nodes for their state. Without an observer, all nodes count as silent."""
+    """A base class for clusters that query their nodes' state. If there is no observer, no node appears to answer."""
 
     nodes: tuple[str, ...]
 
@@ -112,11 +114,11 @@ class Observed:
         return {node: answer for node, answer in zip(self.nodes, answers, strict=True) if answer is not None}
 
     async def leader(self) -> str | None:
-        """Return the node that claims to lead the highest term."""
+        """Return the node with the highest term among those that report being leader, or None."""
         return leader(await self.statuses())
 
     async def elected(self, after_term: int, within_s: float) -> tuple[str, int] | None:
-        """Wait until a node leads in a term after `after_term`, and return (leader, term); None after the timeout."""
+        """Wait for a leader with a term greater than `after_term`. Return (leader, term), or None after the timeout."""
         return await elections.elected(self.statuses, after_term, within_s)
 
     async def worker_states(self) -> dict[str, Any] | None:
@@ -135,7 +137,7 @@ class Observed:
 
 
 def leader(answers: Mapping[str, dict[str, Any]]) -> str | None:
-    """Return the node that claims to lead the highest term."""
+    """Return the node with the highest term among those that report being leader, or None."""
     leaders = [answer for answer in answers.values() if answer["role"] == "leader"]
     best = max(leaders, key=lambda answer: int(answer["term"]), default=None)
     return str(best["node"]) if best else None

@@ -1,4 +1,4 @@
-"""All clusters. Each has the methods of nemesis/nemesis.py that it supports."""
+"""The cluster classes by name. Each class implements a subset of the fault methods in nemesis/nemesis.py."""
 
 from __future__ import annotations
 

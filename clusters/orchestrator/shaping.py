@@ -49,17 +49,17 @@ class Shaping:
             await self._ask("shape", links=[link], how=self._in_force[link])
 
     def gone(self) -> None:
-        """Note that the gateway has ended, and its counts with it."""
+        """Record that the gateway has exited, and that its counters are lost."""
         self._pipe = None
         self._since.clear()
 
     async def clear(self) -> None:
-        """End all disturbances on all links."""
+        """End all packet faults and delays on all links."""
         self._in_force.clear()
         await self._ask("clear")
 
     async def delay(self, links: Sequence[Pair], extra_ms: float, jitter_ms: float) -> Facts:
-        """Delay links. extra_ms, jitter_ms: one way. Facts: {"a->b": {"rtt_before_ms", "rtt_ms"}}."""
+        """Add a one-way delay with jitter to links. Return {"a->b": {"rtt_before_ms", "rtt_ms"}}."""
         how = {"delay_ms": extra_ms, "jitter_ms": jitter_ms}
         return await self._change_delay(links, self._put(links, how))
 
@@ -88,7 +88,7 @@ class Shaping:
         return await self._counted(links, which[0])
 
     async def still_harmed(self) -> list[str]:
-        """Return the links that are still disturbed, according to the gateway, if it runs."""
+        """Return a message for each link that still has a fault in the gateway, or [] if the gateway is down."""
         left = await self._ask("in_force") or {}
         return [f"{link} is still harmed: {', '.join(how)}" for link, how in left.items()]
 
@@ -104,7 +104,7 @@ class Shaping:
         await self._ask("unshape", links=list(links), which=list(which))
 
     async def _counted(self, links: Sequence[Pair], kind: str) -> Facts:
-        """Return the counts since this option was set."""
+        """Return the packet counters of these links since the fault `kind` began."""
         now = await self._counts(links)
         since = {link: self._since.get((link, kind), {}) for link in now}
         return {

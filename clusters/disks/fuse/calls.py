@@ -1,4 +1,4 @@
-"""Names the requests that change a disk: a call and a kind of file, such as `rename dump.tmp`."""
+"""Names each request that changes a disk by its operation and a file name pattern, such as `rename dump.tmp`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ CALLS: dict[int, tuple[str, int | None]] = {
 
 
 def name_call(op: int, node: Node, body: memoryview, kinds: Kinds) -> str | None:
-    """Return the name of a request of CALLS, or None if the request is not a crash point."""
+    """Return a name such as `rename dump.tmp` for a FUSE request, or None if the request is not a crash point.
+
+    `op` must be a key of CALLS.
+    """
     if op == Op.WRITE and protocol.WRITE.unpack_from(body)[3] & protocol.FROM_CACHE:
         return None  # the kernel writes mapped pages back, which it also does for a killed program
     if op == Op.SETATTR and not protocol.SETATTR.unpack_from(body)[0] & Set.SIZE:
@@ -63,8 +66,8 @@ def is_mkstemp(create: memoryview) -> bool:
 
 
 def point_of(call: str) -> str:
-    """Return the crash point of a call that is most likely to reveal a bug.
+    """Return "before <call>" or "after <call>", whichever crash point is more likely to reveal a bug.
 
-    The point is before the call for a write, a sync or an allocation, and after it for other calls, such as a rename.
+    The result is "before" for a write, a sync or an allocation, and "after" for other calls, such as a rename.
     """
     return f"{'before' if call.startswith(('write', 'sync', 'allocate')) else 'after'} {call}"

@@ -1,4 +1,4 @@
-"""Mounts a file system: as root, as an ordinary user in namespaces of our own, or by fusermount3."""
+"""Mounts a FUSE file system: as root, as an ordinary user in new namespaces, or through fusermount3."""
 
 from __future__ import annotations
 
@@ -178,7 +178,7 @@ def enter_new_namespaces() -> None:
 def needs_user_namespace() -> bool:
     """Return whether mounting needs a new user namespace.
 
-    Root needs none. Neither does a process on a host of netns/hosts/, which is already in a user namespace.
+    It does not if this process is root or has CAP_SYS_ADMIN, as it has inside the namespaces of netns/hosts/.
     """
     return os.geteuid() != 0 and not namespaces.has("sys_admin")
 

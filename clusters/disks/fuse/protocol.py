@@ -27,7 +27,7 @@ DROP_PRIVILEGES = 4
 
 
 class Unsupported(OSError):
-    """Refuses a request that ext4 would carry out. `strerror` names what this disk lacks."""
+    """Raised for a request that ext4 supports but this disk does not. `strerror` names the missing feature."""
 
     def __init__(self, what: str, number: int = errno.EOPNOTSUPP) -> None:
         super().__init__(number, what)

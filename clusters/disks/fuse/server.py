@@ -111,7 +111,7 @@ class Server:
         }
 
     def serve(self, device: int, stop: int) -> None:
-        """Answer requests from this device until the file system is unmounted, or `stop` can be read."""
+        """Answer requests from `device` until the file system is unmounted or the descriptor `stop` is readable."""
         self._nodes, self._listings = {protocol.ROOT: self.tree.root}, {}
         poll = select.poll()
         poll.register(device, select.POLLIN)
@@ -143,7 +143,7 @@ class Server:
         self._release_slow()
 
     def harm(self, how: Harm, delay_s: float = 0.0) -> int:
-        """Make the disk slow, failing, full or ("") healthy; return how many requests the previous fault affected."""
+        """Set the disk's fault: "slow", "fail", "full", or "" for none. Return how many requests the old fault hit."""
         with self.lock:
             harmed, self._harmed = self._harmed, 0
             self.how, self._delay_s = how, delay_s
@@ -416,8 +416,8 @@ def _find(folder: Node, name: bytes) -> Node:
 def _ioctl(node: Node, body: memoryview, who: Who) -> bytes:
     """Refuse an ioctl.
 
-    Only those of type `f`, such as chattr's, count as unsupported, since they are meant for file systems. ext4 also
-    refuses the others, such as those of terminals.
+    Only file system ioctls (type `f`, used by chattr for example) are reported as unsupported features. Other ioctls,
+    such as those for terminals, fail on ext4 too.
     """
     _, _, command = protocol.IOCTL.unpack_from(body)
     if command >> 8 & 0xFF == ord("f"):
@@ -458,7 +458,7 @@ def _attributes_for(node: Node) -> bytes:
 
 
 def _answer(device: int, number: int, answer: bytes | int) -> None:
-    """Send an answer, or an error's number."""
+    """Send the reply to request `number` to the kernel. `answer` is the reply's bytes, or an errno."""
     try:
         if isinstance(answer, int):
             os.write(device, protocol.ANSWER.pack(protocol.ANSWER.size, -answer, number))

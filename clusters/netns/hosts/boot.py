@@ -1,4 +1,4 @@
-"""One start of a node on its host: its name, its process ids, and the files that every machine has for itself."""
+"""Prepares a node's namespaces for each start: its hostname, its pids, and private directories such as /tmp."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ RESOLVER = Path("/etc/resolv.conf")
 
 @dataclass(frozen=True)
 class Host:
-    """The host of one node. The methods run between fork and exec, and raise OSError.
+    """The namespaces that act as one node's host. The methods run between fork and exec, and raise OSError.
 
-    joins:     the paths of its network namespace, and of the mount namespace that has its disk
-    directory: its working directory
-    tmp:       the directory that keeps what it writes to /tmp
-    hidden:    the directories of the other nodes, whose files and sockets would lead around the network
+    joins:     the paths of the node's network namespace, and of the mount namespace that has its disk
+    directory: the node's working directory
+    tmp:       the directory that stores the files which the node writes to /tmp
+    hidden:    the other nodes' directories. They are hidden, because their files and sockets would bypass the network
     """
 
     name: str
@@ -36,7 +36,7 @@ class Host:
     hidden: Sequence[str] = ()
 
     def enter(self) -> None:
-        """Move this process onto the host. Its next child is the host's process 1."""
+        """Move this process into the host's namespaces. The next child of this process gets pid 1 there."""
         for namespace in self.joins:
             namespaces.join(namespace)
         namespaces.unshare(MOUNTS | NAMES | IPC | PIDS)
@@ -63,7 +63,7 @@ class Host:
 
     @staticmethod
     def finish() -> None:
-        """Prepare the process that executes the node's command."""
+        """Mount /proc and drop the extra capabilities. Call this in the process that executes the node's command."""
         namespaces.mount("proc", "/proc", NOSUID | NODEV | NOEXEC)
         namespaces.resign()
 

@@ -1,7 +1,7 @@
-"""The clients' host: an empty network with its own /etc/hosts, in which all code of a test runs.
+"""The clients' host: an empty network namespace with its own /etc/hosts, in which all code of a test runs.
 
-A process with threads cannot enter a user namespace, and libraries in C open sockets in threads of their own. So
-a new process enters, and then executes the program:
+A process with threads cannot enter a user namespace, and C libraries open sockets in their own threads. So
+a new process enters the namespaces, and then executes the program:
 
     python -m crosswind.clusters.netns.hosts.client_host PARENT_PID COMMAND…
 """
@@ -26,7 +26,7 @@ _SIOCSIFFLAGS, _IFF_UP = 0x8914, 1
 
 
 def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:
-    """Return the command that runs a program on a new clients' host.
+    """Return the command that runs a program in new namespaces, which act as the clients' host.
 
     as_child: whether the program is killed when the calling thread ends
     """
@@ -43,7 +43,7 @@ def is_inside() -> bool:
 
 
 def publish(addresses: Mapping[str, str]) -> None:
-    """Let all hosts resolve these names."""
+    """Write {hostname: address} to the /etc/hosts file that the clients and all nodes share."""
     assert is_inside(), "this is the machine's own /etc/hosts"
     with HOSTS.open("r+") as file:  # the heading stays readable all the time
         file.write(_hosts(addresses))

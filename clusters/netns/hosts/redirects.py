@@ -1,4 +1,4 @@
-"""The nftables rules that lead a host's incoming connections through a relay, unseen by caller and server."""
+"""The nftables rules that redirect a host's incoming connections to a relay. Neither client nor server can notice."""
 
 from __future__ import annotations
 

@@ -22,10 +22,10 @@ _NUD_PERMANENT = 0x80
 
 
 class Switch:
-    """The hosts' network. It lasts until `close` or the end of this process, also while nodes are down.
+    """The network between the hosts. It exists until `close` or until this process exits, even while nodes are down.
 
-    ends: {node, or CLIENTS: its namespace and address}
-    unix_tables: {node: a descriptor of its /proc/net/unix}
+    ends: {node name or CLIENTS: the namespace and address of that host}
+    unix_tables: {node: a file descriptor for its /proc/net/unix}
     """
 
     def __init__(self) -> None:
@@ -34,7 +34,7 @@ class Switch:
         self._held: list[int] = []
 
     def open(self, nodes: Sequence[str]) -> None:
-        """Connect these nodes and the host of this process. Raises ClusterError."""
+        """Create a network that connects the hosts of these nodes and the clients' host. Raises ClusterError."""
         from pyroute2 import NetlinkError
 
         if not client_host.is_inside():
@@ -60,7 +60,7 @@ class Switch:
             os.close(self._held.pop())
 
     def dial(self, node: str, ports: Iterable[int]) -> None:
-        """Connect to a node's ports from its own host, where no fault is in the way. Raises OSError."""
+        """Connect to a node's ports from inside its own namespace, so that no network fault applies. Raises OSError."""
 
         def connect() -> None:
             for port in ports:
@@ -78,7 +78,10 @@ class Switch:
         _in_new_thread(joined)
 
     def _claim(self) -> None:
-        """Reserve the clients' host by binding an abstract socket, whose name is unique in a network namespace."""
+        """Reserve the clients' host for this cluster by binding an abstract Unix socket.
+
+        A second cluster in the same network namespace cannot bind the same name.
+        """
         with socket.socket(socket.AF_UNIX) as claim:
             try:
                 claim.bind("\0crosswind-hosts")

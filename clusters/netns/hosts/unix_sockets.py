@@ -18,12 +18,12 @@ _LISTENS, _DATAGRAMS = "00010000", "0002"
 
 
 class UnixSockets:
-    """The sockets that were seen so far.
+    """The Unix sockets between hosts that have been found so far.
 
-    tables:   {node: a descriptor of /proc/net/unix on its host}
+    tables:   {node: a file descriptor for /proc/net/unix on its host}
     private:  the directories that only one host sees
-    harmless: returns whether the system's class allows a path
-    seen:     {path: a sentence with the remedy}
+    harmless: returns whether the system's class allows a socket at a given path
+    seen:     {socket path: a message that describes the problem and its remedy}
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The TCP sockets of an end, as the kernel lists and ends them (sock_diag)."""
+"""Lists and destroys the TCP sockets in a network namespace, through the kernel's sock_diag interface."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class Connections:
         return port in self._listening
 
     def to_port(self, port: int) -> list[int]:
-        """Return the callers' ports of the connections to a port."""
+        """Return the remote port of each established connection to the local port `port`."""
         return [it["idiag_dport"] for it in self._sockets(diag.SS_ESTABLISHED) if it["idiag_sport"] == port]
 
     def reset(

@@ -1,4 +1,4 @@
-"""One direction between two ends: its faults, and the counts that prove them."""
+"""One direction of a network link: its faults, and the counters that show their effect."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ MOST_KEPT = 4096
 
 
 class Link:
-    """Decides the fate of each packet.
+    """One direction of a network link. It decides whether to deliver, delay or drop each packet.
 
-    delay_s: its delay without any fault
+    delay_s: the link's delay without any fault
     listens: returns whether the sender listens on a port
-    polled:  the harness has idle connections here, so bare acknowledgements prove nothing
-    faults:  {"cut": a CutKind, "delay": [extra_ms, jitter_ms], "delay-request": [share, max_ms],
-        "lose-reply" or a name of CanShape.shape: its amount}
-    counts:  {fault: its counts}, since it last began
+    polled:  whether the harness keeps idle connections on this link. If so, ACKs without data are no evidence of a cut
+    faults:  {fault name: setting}. The setting is a CutKind for "cut", [extra_ms, jitter_ms] for "delay",
+        [share, max_ms] for "delay-request", and an amount for "lose-reply" and the options of CanShape.shape
+    counts:  {fault name: its counters since the fault last began}
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class Link:
         return self._delay_s + float(self.faults.get("delay", (0,))[0]) / 1e3
 
     def harm(self, faults: Mapping[str, Any]) -> None:
-        """Begin faults, or change their amounts. Each has its own random stream, independent of earlier faults."""
+        """Start faults, or change their settings. Each fault has its own independent random generator."""
         for name in faults.keys() - self.faults.keys():
             self._begun[name] += 1
             self._draws[name] = Random(f"{self._seed}/{name}/{self._begun[name]}")
@@ -67,7 +67,7 @@ class Link:
         self.faults.update(faults)
 
     def heal(self, names: Collection[str]) -> None:
-        """End faults, and deliver what they still hold."""
+        """End faults, and deliver the packets that they still hold back."""
         ended = {name for name in names if self.faults.pop(name, None) is not None}
         if "reorder" in ended:
             self._let_follow(overtaken=False)
@@ -183,7 +183,7 @@ class Link:
             self._arrival = self._loop.call_at(self._in_flight[0][0], self._arrive)
 
     def _begins_reply(self, headers: Headers) -> bool:
-        """Return whether replies are being lost, and this is a server's first data after a request."""
+        """Return whether `lose-reply` is active and this packet has the server's first data after a request."""
         if "lose-reply" not in self.faults or not (headers.flow and headers.payload):
             return False
         before, self._answered[headers.flow] = self._answered.get(headers.flow), headers.acknowledged
@@ -203,7 +203,7 @@ class Link:
         return draws.uniform(max_ms / 2, max_ms) / 1e3
 
     def _let_follow(self, overtaken: bool) -> None:
-        """Deliver the packets that `reorder` set aside, the last one first. Count only those that were overtaken."""
+        """Deliver the packets that `reorder` held back, newest first. Count only those that another packet passed."""
         if self._patience:
             self._patience.cancel()
             self._patience = None

@@ -1,4 +1,4 @@
-"""Makes sockets in the network namespace of an end."""
+"""Creates sockets in the network namespace of a node or of the clients."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _LIBC = ctypes.CDLL(None, use_errno=True)
 
 
 class Namespace:
-    """An open namespace. Raises FileNotFoundError or ProcessLookupError if its process has ended."""
+    """An open network namespace. Opening raises FileNotFoundError or ProcessLookupError if its process has exited."""
 
     def __init__(self, end: End) -> None:
         self._file = Path(end.namespace).open("rb", buffering=0)  # noqa: SIM115

@@ -18,7 +18,7 @@ _NUMBERS = itertools.cycle(range(2**16))
 
 
 async def round_trip_ms(source: Namespace, address: str, within_s: float) -> float | None:
-    """Return the shortest of a few round trips; None without an answer."""
+    """Ping an address a few times. Return the shortest round-trip time, or None if no ping is answered."""
 
     async def ping(after_s: float) -> float | None:
         await asyncio.sleep(after_s)

@@ -1,6 +1,6 @@
-"""The kernel's queues (NFQUEUE) at one end. Packets stay in the kernel; we read their headers and give verdicts.
+"""The kernel's packet queues (NFQUEUE) in one namespace. The shaper reads each packet's headers and sends a verdict.
 
-pyroute2 lacks this protocol. Its messages are those of linux/netfilter/nfnetlink_queue.h.
+The packets stay in the kernel. pyroute2 lacks this protocol, which linux/netfilter/nfnetlink_queue.h defines.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Packet:
         self._decide(ACCEPT, _attribute(MARK, "!I", REFUSED_MARK))
 
     def repeat(self, headers: Headers) -> bool:
-        """Deliver a copy; return whether that was possible."""
+        """Deliver a duplicate of this packet, and return whether that was possible."""
         is_unicast = headers.destination in self._queues.addresses  # a broadcast would reach other links too
         return (
             is_unicast and self.size == len(self.data) and self._queues.inject(self.data, headers.destination)
@@ -75,7 +75,7 @@ class Packet:
 
 
 class Queues:
-    """The queues of the end that has these addresses."""
+    """The packet queues in one network namespace. `addresses` are the IP addresses of that namespace."""
 
     def __init__(self, namespace: Namespace, addresses: list[str]) -> None:
         self._channel = namespace.raw_socket(socket.AF_NETLINK, NETLINK_NETFILTER)
@@ -131,7 +131,7 @@ class Queues:
             self._channel.send(header + attributes)
 
     def inject(self, data: bytes, destination: str) -> bool:
-        """Send a packet from this end; return whether the kernel took it."""
+        """Send a raw IP packet from this namespace, and return whether the kernel accepted it."""
         try:
             return bool(self._senders[":" in destination].sendto(data, (destination, 0)))
         except (KeyError, OSError):

@@ -1,4 +1,4 @@
-"""The nftables rules of one end, which send the packets of some links to queues."""
+"""The nftables rules in one network namespace, which send the packets of selected links to queues."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Rule(NamedTuple):
 
 
 class Spared(NamedTuple):
-    """A rule that lets TCP packets from one port to another pass."""
+    """A rule that exempts TCP packets from faults if they have this source port and this destination port."""
 
     source: int
     destination: int

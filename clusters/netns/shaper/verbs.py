@@ -29,7 +29,7 @@ Pairs = list[list[str]]
 
 
 class _Entered:
-    """An end in whose network namespace the shaper has installed its rules and queues."""
+    """A link endpoint, with the rules and queues that the shaper has installed in its network namespace."""
 
     def __init__(self, name: str, end: End, namespace: Namespace) -> None:
         self.end, self.namespace = end, namespace
@@ -106,8 +106,8 @@ class Shaper:
     async def reset(self, node: str, peers: list[str], unpolled_s: float) -> dict[str, int]:
         """Reset a node's connections to these peers, and return {peer: number of reset connections}.
 
-        A connection of the clients counts only if it was used after the harness' last status request, `unpolled_s` ago.
-        The other connections may be those of the harness itself.
+        unpolled_s: the time since the harness last requested the node's status. A client connection is counted only if
+            it was used within that time, because the other connections may belong to the harness
         """
         counts = dict.fromkeys(peers, 0)
         names = {at: peer for peer in peers if peer in self._places for at in self._places[peer].addresses}
@@ -124,7 +124,7 @@ class Shaper:
         return [trips[pairs.index(frozenset(link))] for link in links]
 
     async def ping(self, node: str, peer: str, within_s: float) -> float | None:
-        """Return the round-trip time in ms from a node to the first address of a peer that has another shaper."""
+        """Return the round-trip time in ms from a node to a peer's first address. Another shaper manages the peer."""
         return await round_trip_ms(self._ends[node].namespace, self._places[peer].addresses[0], within_s)
 
     async def _round_trip_ms(self, a: str, b: str) -> float | None:
@@ -161,7 +161,7 @@ class Shaper:
         return self._links[a, b]
 
     def _apply(self, names: Iterable[str]) -> None:
-        """Give these ends the queues and rules that their links need now."""
+        """Update the queues and rules of the named endpoints to match the current faults and delays."""
         for name in self._ends.keys() & set(names):
             here = self._ends[name]
             incoming: dict[int, End] = {}

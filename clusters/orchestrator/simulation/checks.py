@@ -1,4 +1,4 @@
-"""Everything that is checked at the steps of one simulated node."""
+"""The checks that run at each step of one simulated node."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ class Checks:
             self._watching.still_owes(node.name, self._now_ns, asked_ns)
 
     def lives_on(self) -> None:
-        """Keep running a copy of the state machine after the run, to check behaviour that takes longer than a run."""
+        """After the run, keep running a copy of the state machine, to check behaviour that appears only later."""
         replica = self._node.replica
         assert replica is not None
         machine = replica.machine.restored(replica.machine.freeze()())
@@ -120,7 +120,7 @@ class Checks:
     # Messages, time and roles.
 
     def begins(self, src: str, message: Message) -> None:
-        """Note a message before the node handles it."""
+        """Record a message before the node handles it."""
         self._probes.heard(src, message)
         self._handling.begins(src, message)
         self._duties.begins(src, message)
@@ -144,7 +144,7 @@ class Checks:
             (self._probes.votes if message.vote_granted else self._probes.refuses)(message.term, to)
 
     def timer_fired(self) -> None:
-        """Check the node after its timer has fired and the replica is flushed."""
+        """Check the node after it has handled a timer event and flushed its replica's outputs."""
         self._probes.timer_fired()
         self._duties.timer_fired()
         self._claims.timer_fired()
@@ -165,7 +165,7 @@ class Checks:
                 )
 
     def did(self) -> None:
-        """Check, after an input and its flush, that no read is still waiting although it could be answered."""
+        """Check that the node has answered every read that it can answer. Call this after each input and its flush."""
         replica = self._node.replica
         if replica is None:
             return
@@ -203,7 +203,7 @@ class Checks:
             self.object("bad-restart", message)
 
     def saved(self, snapshot: Snapshot) -> None:
-        """Report a snapshot that has become durable to `watching`."""
+        """Tell the cluster-wide checker (`watching`) that a snapshot has become durable."""
         self._watching.saved(self._node.name, self._now_ns, snapshot.index, snapshot.data)
 
     def took_snapshot(self) -> None:
@@ -214,7 +214,7 @@ class Checks:
 
     @property
     def committed(self) -> int:
-        """The last entry that any node has committed."""
+        """The highest log index that any node has committed."""
         return self._watching.committed
 
     def answered(self) -> None:
@@ -222,7 +222,7 @@ class Checks:
         self._watching.answered()
 
     def decides(self, outcome: Outcome | ReadOutcome, was_appended: bool) -> None:
-        """Check the outcome that the replica gives a request. `was_appended` says whether the request is in the log."""
+        """Check the replica's result for a client request. `was_appended` says whether the request is in the log."""
         self._check_told("answered a client")
         replica = self._node.replica
         assert replica is not None

@@ -42,18 +42,18 @@ class _Batch:
 
 
 class SimDisk:
-    """The replica's disk, and the log's file across crashes.
+    """A replica's simulated disk. It holds the log file, which survives crashes.
 
-    Like in the real log, all writes that are queued during a sync share the next one.
-    Records are converted to bytes only when the log is read back, by the code that reads real logs.
+    As in the real log, all writes that are queued during a sync are made durable together by the next sync.
+    Records are encoded only when the log is read back. The code that reads real logs then parses them.
 
-    slow:       how many times as long syncs take
+    slow:       the factor by which syncs are slower than normal
     slow_syncs: how many syncs were slow
     fails:      whether the next sync fails
     snapshot:   the file with the newest snapshot
     saves:      whether a snapshot is being saved
-    unsynced:   the records that are being written, also after a crash
-    on_named:   called when a snapshot has got its name, which is not synced yet
+    unsynced:   the records that are being written; a crash does not clear this attribute
+    on_named:   called after a snapshot file has been renamed, and before the rename is synced
     """
 
     def __init__(self, loop: VirtualLoop, seed: int, cluster: str, node: str, knobs: Knobs) -> None:
@@ -98,10 +98,10 @@ class SimDisk:
     ) -> None:
         """Set the functions to call after a sync.
 
-        on_synced:  gets the mark up to which everything is synced
-        on_records: gets the records that have become durable
+        on_synced:  called with the mark (write position) up to which everything is synced
+        on_records: called with the records that have become durable
         on_failure: called if the sync failed; nothing is written after that
-        on_snapshot: gets each snapshot once it is durable
+        on_snapshot: called with each snapshot once it is durable
         """
         self._on_snapshot = on_snapshot
         self._on_synced, self._on_records, self._on_failure = on_synced, on_records, on_failure
@@ -115,8 +115,8 @@ class SimDisk:
     def save(self, index: int, term: int, encode: Callable[[], bytes]) -> None:
         """Save a snapshot as the real disk does: write and sync the file, rename it, and sync the directory.
 
-        The state is encoded either at once or at the last moment, since the real thread may do either. Some saves are
-        slow, as those of large states are.
+        `encode` is called either at once or just before the write, because the real thread may do either. Some saves
+        are made slow, to imitate a large state.
         """
         self.saves = True
         drawn, at_ns = self._saves.bits(), self._loop.now_ns + self._sync_takes_ns()
@@ -147,8 +147,10 @@ class SimDisk:
         self._on_snapshot(snapshot)
 
     def recover(self) -> tuple[Recovered, str]:
-        """Return the log's content, and a description of the torn end that was removed.
-        Create the log if there is none. Raises WalError if it must not be used."""
+        """Return the log's content, and a description of any incomplete write that was removed from its end.
+
+        Create the log if there is none. Raises WalError if the log is not safe to use.
+        """
         self._boot += 1
         path = PurePath(self.node, "wal.jsonl")
         if self._is_whole and self._draws.below(READ_EVERY):
@@ -200,7 +202,7 @@ class SimDisk:
         return self.exists and not self._tail and not self._flipped
 
     def _remembered(self) -> Recovered:
-        """Return the state that reading the log would recover, computed from the records in memory."""
+        """Return the state that recovery would produce. Use the records in memory instead of parsing the log file."""
         recovered = Recovered()
         for frame in self.frames:
             for record in frame.records:
@@ -217,7 +219,7 @@ class SimDisk:
         self.directory_is_synced = True
 
     def crash(self, *, lose_unsynced: bool) -> int:
-        """Simulate a crash of the process, or with `lose_unsynced` of the machine. Return how many bytes are lost."""
+        """Simulate a process crash, or a power failure if `lose_unsynced` is true. Return the number of lost bytes."""
         replaced = self._replaced
         self._forget()
         if not lose_unsynced:
@@ -309,8 +311,10 @@ class SimDisk:
         self._on_synced(batch.mark)
 
     def _put(self, records: list[Record], mark: int) -> int:
-        """Write records to the file, without a sync. Return the mark of the last one.
-        A Rewrite begins a new file, which is synced before it replaces the old one."""
+        """Write records to the log file without a sync, and return `mark`, the position of the last record.
+
+        A Rewrite record starts a new file, which is synced before it replaces the old file.
+        """
         rewrites = [place for place, record in enumerate(records) if isinstance(record, Rewrite)]
         if rewrites:
             self._replaced = self.frames
