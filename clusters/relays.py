@@ -1,6 +1,7 @@
-"""Taps (proxies/taps.py) for nodes on hosts, so that scripts can name and hit single exchanges there too.
+"""Provides taps (proxies/taps.py) for nodes on hosts, so that scripts can inject faults into single exchanges there.
 
-A relay listens on the server's own host. The connection between the hosts stays real, and packet faults act on it.
+A relay listens on the same host as its server. So the connection between the hosts is still a real one, and packet
+faults affect it.
 """
 
 from __future__ import annotations
@@ -27,10 +28,10 @@ RELAY_PORTS = range(64_100, 65_000)
 
 
 class Relays:
-    """The relays of all ports. They move this thread from host to host, and last as long as its event loop.
+    """The relays for all ports. They switch the current thread between hosts, and run until its event loop ends.
 
-    taps:   None leaves the connections between hosts alone
-    direct: {node: {port's name: an address on the clients' loopback that leads to it past all faults}}
+    taps:   if None, connections between hosts are not intercepted
+    direct: {node: {port name: address}}. Each address is on the clients' loopback interface, and bypasses all faults
     """
 
     def __init__(self, ends: Mapping[str, End], ports: Ports, taps: Taps | None) -> None:

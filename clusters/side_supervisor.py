@@ -1,8 +1,9 @@
-"""The supervisor of a Compose file's copy. It runs in the side container, and sees the processes of all containers.
+"""The supervisor for a copy of a Compose stack. It runs in the side container, and sees all containers' processes.
 
-Each service lives in the network namespace of its holder (container/holders.py). There, nftables leads all incoming
-TCP to one relay, which learns the caller from the source address, and the server's port from the kernel. The test's
-own connections come through the pipe that also carries its requests (proxies/tunnel.py).
+Each service uses the network namespace of a holder container (container/holders.py). In that namespace, nftables
+redirects all incoming TCP connections to one relay. The relay identifies the caller by the source address, and asks the
+kernel for the original destination port. The test's own connections are tunnelled through the same pipe as its requests
+(proxies/tunnel.py).
 """
 
 from __future__ import annotations
@@ -53,11 +54,12 @@ class SideSupervisor(Supervisor):
     async def open_stack(
         self, holders: Facts, nodes: Facts, is_new: bool, harmless: list[str], **links: Any
     ) -> None:
-        """Open the relays, before any of the user's programs runs.
+        """Open the relays. Call this before any of the user's programs starts.
 
-        holders: {container: {"pid", "addresses"}}. is_new: whether they have no rules yet
-        nodes:   {a container that has links: {"login": [port, user, password], "shared": what others mount too}}
-        links:   as Routes takes them
+        holders: {container: {"pid", "addresses"}}
+        nodes:   {container with links: {"login": [port, user, password], "shared": paths that other services mount}}
+        is_new:  whether the holders have no nftables rules yet
+        links:   keyword arguments for Routes
         """
         self._loop, self._holders, self._nodes = asyncio.get_running_loop(), holders, nodes
         self._own = os.open("/proc/self/ns/net", os.O_RDONLY)
@@ -160,7 +162,7 @@ class SideSupervisor(Supervisor):
     # Processes.
 
     async def starting(self, name: str) -> None:
-        """Hold a node's new connections until `started`."""
+        """Hold new connections to and from a node until `started` is called."""
         self._starting.setdefault(name, [])
 
     async def started(self, name: str, pid: int) -> None:
@@ -194,9 +196,9 @@ class SideSupervisor(Supervisor):
             return False
 
     async def running(self) -> Facts:
-        """Return {"names": the running nodes}, without those whose program is ending.
+        """Return {"names": the running nodes}, excluding nodes whose program is exiting.
 
-        An ending program is recognised by its empty command line, which it loses before its sockets close.
+        An exiting program is recognised by its empty command line. The command line is cleared before sockets close.
         """
         return {"names": [name for pid, name in self._groups().items() if process_tree.command_line(pid)]}
 
@@ -212,7 +214,7 @@ class SideSupervisor(Supervisor):
         }
 
     async def is_idle(self, name: str) -> Facts:
-        """Return {"idle": whether a node neither computes nor waits for the reply to an SQL statement}."""
+        """Return {"idle": bool}. A node is idle if it is not using the CPU and not waiting for an SQL reply."""
         with contextlib.closing(Threads(self._pids[name])) as threads:
             for _ in range(_IDLE_LOOKS):
                 asked = [tap.asked for tap in self._taps.open if tap.link[0] == name and tap.asked]
@@ -225,7 +227,7 @@ class SideSupervisor(Supervisor):
     # Races.
 
     async def calls(self) -> Facts:
-        """Return {"called": the nodes that were dialled over a link, "callers": the ends that dialled}."""
+        """Return {"called": the nodes that received connections over a link, "callers": the sources of these}."""
         return {"called": list(self._called), "callers": list(self._callers)}
 
     async def hold_steps(self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int) -> None:

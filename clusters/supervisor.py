@@ -39,8 +39,10 @@ if TYPE_CHECKING:
 
 
 class Supervisor(Tapping, ProcessVerbs):
-    """Answers requests: each public coroutine is a verb. Arguments and results are JSON; a link is [from,
-    to]."""
+    """Handles requests from the harness. Each public coroutine implements one kind of request.
+
+    Arguments and results are JSON values. A link is given as [from, to].
+    """
 
     def __init__(self, tell: Tell) -> None:
         self._tell = tell
@@ -91,11 +93,12 @@ class Supervisor(Tapping, ProcessVerbs):
         """Lease one public address for each node (proxies/listeners.py), and open links between all pairs of nodes.
 
         ports:    {name: number} for all nodes, or {node: {name: number}}
-        harmless: sockets that nodes may use around the links (harmless.py)
+        harmless: the sockets whose traffic may bypass the links (harmless.py)
         clients:  whether clients have links, and connections have taps
-        scripted: name the exchanges, and let no new fault wait for traffic, which a script causes only afterwards
-        external, anonymous, binds_all: as in Doors
-        Result: {"real" and "public": {node: {port's name: "ip:port"}}}.
+        scripted: whether a script drives the test. Then exchanges are named, and a new fault does not wait for traffic,
+                  because the script causes traffic only after the fault has begun
+        external, anonymous, binds_all: see Doors
+        Return {"real": addresses, "public": addresses}, where addresses is {node: {port name: "ip:port"}}.
         """
         by_node = any(isinstance(of, dict) for of in ports.values())
         of_nodes = {node: ports.get(node, {}) if by_node else ports for node in nodes}
@@ -125,14 +128,14 @@ class Supervisor(Tapping, ProcessVerbs):
         return {"real": texts(doors.real), "public": texts(doors.public)}
 
     async def open_processes(self) -> dict[str, Any]:
-        """Prepare for nodes that need no links from this process."""
+        """Prepare to run nodes without opening any links in this process."""
         self._processes = Processes(lambda facts: self._tell({"exit": facts}), [])
         return {}
 
     async def open_relays(
         self, ends: dict[str, Any], ports: dict[str, Any], seed: int, tapped: bool
     ) -> dict[str, Any]:
-        """Open the relays of nodes on hosts. ends: {name: the fields of its End}. Result: Relays.direct"""
+        """Open the relays for nodes on hosts, and return Relays.direct. `ends` maps names to the fields of an End."""
         from crosswind.clusters.netns.ends import End
         from crosswind.clusters.relays import Relays
 
@@ -141,9 +144,11 @@ class Supervisor(Tapping, ProcessVerbs):
         return self._relays.direct
 
     async def hold_steps(self, workers: list[str], servers: dict[str, tuple[str, int]], pid: int) -> None:
-        """Hold each request until `advance` releases it, and let the links add no delay meanwhile.
+        """Start to hold each request until `advance` releases it. The links' base delays are off in this mode.
 
-        workers: the nodes without a port. servers: {node: its real address}. pid: of the test
+        workers: the nodes that have no port
+        servers: {node: its real address}
+        pid:     the process id of the test
         """
         from crosswind.clusters.proxies.gate import Gate
         from crosswind.clusters.proxies.lock_waits import LockWaits
@@ -207,9 +212,9 @@ class Supervisor(Tapping, ProcessVerbs):
         return {"said": self.network.bypasses()}
 
     async def strangers(self, closely: bool) -> dict[str, Any]:
-        """Return {"calls": [[node, address of a server outside the cluster that it has called]]}.
+        """Return {"calls": [[node, address]]}, with a pair for each outside server that a node has called.
 
-        The list is empty for nodes in their own network namespaces, which cannot reach outside servers.
+        The list is empty for nodes in their own network namespaces, which cannot reach servers outside the cluster.
         """
         doors = self._network
         return {"calls": doors.strangers.seen(closely=closely) if isinstance(doors, Doors) else []}

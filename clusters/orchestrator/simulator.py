@@ -53,11 +53,11 @@ MASK = (1 << 64) - 1
 
 
 class SimCluster(Harms):
-    """A cluster of 1, 3 or 5 control-plane nodes and four workers, in three clouds, on a loop of its own.
+    """A simulated cluster with its own event loop. It has 1, 3 or 5 control-plane nodes and 4 workers in 3 clouds.
 
-    knobs:        its tuning (None: like the real clusters)
-    keeps_events: whether nodes keep event logs, which judging a saved run needs
-    watch:        makes the object that is told of every step (checkers.inside.Watchdog); None: there is none
+    knobs:        the cluster's settings; None for the settings of the real clusters
+    keeps_events: whether nodes keep event logs, which are needed to check a saved run
+    watch:        a factory for the observer of every step (checkers.inside.Watchdog); None for no observer
 
     trace_hash: the hash of all steps so far. The same seed and schedule give the same hash on every machine.
     """
@@ -143,7 +143,7 @@ class SimCluster(Harms):
             self.loop.at(self.loop.now_ns + LOOK_NS, self._look)
 
     def _look_at_worker(self, worker: str) -> None:
-        """Check that a worker goes on with its heartbeats, and soon tries again when one fails."""
+        """Check that a worker keeps sending heartbeats, and retries soon after a heartbeat fails."""
         assert self.watching is not None
         last = max((self._stub(worker, node) for node in self.nodes), key=lambda stub: stub.called_ns)
         since_ns = max(last.called_ns, self._worked_since_ns[worker])
@@ -169,8 +169,10 @@ class SimCluster(Harms):
                 checks[0].lives_on()
 
     async def save_logs(self, into: Path) -> None:
-        """Write events-*.jsonl and wal.jsonl of each node, lag.jsonl and exits.jsonl, like the local
-        cluster, and every step to trace.jsonl."""
+        """Write the same log files as the local cluster, plus trace.jsonl, which lists every step.
+
+        Those files are lag.jsonl, exits.jsonl, and each node's events-*.jsonl and wal.jsonl.
+        """
         for name, node in self._nodes.items():
             directory = into / name
             directory.mkdir(parents=True)
@@ -212,7 +214,7 @@ class SimCluster(Harms):
             self.exits.append({"node": node.name, "time_ns": self.loop.now_ns, "code": 4, "why": why})
 
     def finish(self) -> None:
-        """Check the progress since the last fault began or ended."""
+        """Check that the cluster has made progress since a fault last began or ended."""
         self._changed()
 
     def _term_at(self, node: str, index: int) -> int | None:
@@ -231,7 +233,7 @@ class SimCluster(Harms):
         self._healthy = self._largest_healthy()
 
     def _harmed(self) -> None:
-        """Note which majority must make progress from now on."""
+        """Record the size of the largest healthy group of nodes. If it is a majority, it must make progress."""
         self._healthy = self._largest_healthy()
 
     def _progress_bound_ns(self) -> int:
@@ -371,7 +373,7 @@ class SimCluster(Harms):
         return _trips(before, self._round_trips(links))
 
     async def _until_held(self, links: Sequence[Pair]) -> None:
-        """Return when each link has held something back, or after 2 s."""
+        """Wait until each link has held back some bytes, but at most 2 s."""
         until_ns = self.loop.now_ns + int(SEEN_WITHIN_S * 1e9)
         while self.loop.now_ns < until_ns and not all(self.network.held_bytes(a, b) for a, b in links):
             await asyncio.sleep(POLL_S)

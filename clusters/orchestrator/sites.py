@@ -33,7 +33,7 @@ def cloud(site: str) -> str:
 
 
 def dials(nodes: Sequence[str], workers: Sequence[str], services: Sequence[str] = ()) -> list[Pair]:
-    """Return every (source, destination) between which the source opens connections."""
+    """Return all pairs (source, destination) in which the source opens connections to the destination."""
     return [
         *((a, b) for a in nodes for b in nodes if a != b),
         *((a, b) for a in (*workers, *CLIENT_SITES) for b in nodes),
@@ -43,5 +43,5 @@ def dials(nodes: Sequence[str], workers: Sequence[str], services: Sequence[str] 
 
 
 def cross_cloud(pairs: Sequence[Pair]) -> list[Pair]:
-    """Return the pairs that connect two clouds, and their reverses."""
+    """Return the pairs whose two sites are in different clouds, each in both directions."""
     return [p for a, b in pairs if cloud(a) != cloud(b) for p in ((a, b), (b, a))]

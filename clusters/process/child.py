@@ -1,4 +1,4 @@
-"""One start of a node: its command below a reaper (reaper.py), and all that descends from it."""
+"""One run of a node's command: the command's process, its descendants, and its parent, the reaper (reaper.py)."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ _PID_BYTES = 4
 
 
 class Child:
-    """A command that was started. Its output is appended to stdout.log and stderr.log in `directory`.
+    """A started command. Its output is appended to stdout.log and stderr.log in `directory`.
 
-    on_exit(code): called when the command ends although nothing asked it to; the node's other processes are killed
-    host:     where it runs
-    daemons:  on a host it may daemonise: after exit code 0, the node ends with its last process
-    pid:      of the command
-    code:     the command's exit code (negative: the signal), or None while it runs
-    gone:     done when the last process has ended
-    expected: it was asked to end
-    paused:   it was asked to stand still
+    on_exit(code): called if the command exits unexpectedly. The node's other processes are then killed
+    host:     the host on which the command runs
+    daemons:  whether the command may daemonise on a host. After exit code 0, the node runs until its last process ends
+    pid:      the command's process id
+    code:     the command's exit code (negative for a signal), or None while the command runs
+    gone:     a future that completes when the last process has ended
+    expected: whether the command was asked to exit
+    paused:   whether the command was asked to pause
     """
 
     def __init__(
@@ -156,7 +156,7 @@ def _fork_below_reaper(supervisor: int, keep_fds: Sequence[int], host: Host | No
 
 
 def _outer_pid() -> int:
-    """Return this process' id as the supervisor sees it."""
+    """Return the pid of the current process in the supervisor's PID namespace."""
     return int(Path("/proc/self").readlink().name) if sys.platform == "linux" else os.getpid()
 
 

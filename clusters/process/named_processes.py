@@ -138,9 +138,9 @@ class NamedProcesses:
     async def _until(
         self, nodes: Sequence[str], obeyed: Callable[[str], bool], within_s: float, what: str
     ) -> Facts:
-        """Wait until `obeyed` accepts the state of every process, or until the timeout. Return the facts of each node.
+        """Wait until `obeyed(state)` is true for every process, but at most `within_s`. Return a result for each node.
 
-        what: the fact to report, "state" or "gone"
+        what: the key to include in each result, "state" or "gone"
         """
         deadline_s = time.monotonic() + within_s
         while True:
@@ -157,7 +157,7 @@ class NamedProcesses:
 
 
 def _find(word: str, parents: dict[int, int]) -> int:
-    """Return the pid for a process id or a program's name. If the program has forked itself, return the parent."""
+    """Return the pid for `word`, which is a pid or a program name. If the program has forked, return the parent."""
     if word.isdigit():
         if int(word) not in parents:
             raise ClusterError(f"there is no process {word}")

@@ -30,11 +30,11 @@ TERMINATE_S = 10.0
 
 
 class Processes:
-    """The children of this process.
+    """The child processes of the current process.
 
-    on_exit(facts): called with {"node", "time_ns", "code"} when a child ends although nothing asked it to
-    keep_fds:       descriptors that children inherit, such as the lock of a lease, which the last of them
-        releases
+    on_exit(facts): called with {"node", "time_ns", "code"} when a child exits unexpectedly
+    keep_fds:       file descriptors that the children inherit. For example, an inherited lock on a lease is released
+        only when the last child exits
     """
 
     def __init__(self, on_exit: Callable[[Facts], None], keep_fds: Sequence[int]) -> None:
@@ -68,8 +68,10 @@ class Processes:
         directory: Path,
         host: Host | None = None,
     ) -> Facts:
-        """Start a node, unless it runs. Its output is appended to stdout.log and stderr.log in `directory`.
-        Facts: {"pid", "was_pid": the pid of its last start, or None}."""
+        """Start a node unless it is running. Its output is appended to stdout.log and stderr.log in `directory`.
+
+        Return {"pid", "was_pid"}, where "was_pid" is the pid from the node's previous start, or None.
+        """
 
         def on_exit(code: int) -> None:
             self._on_exit({"node": name, "time_ns": time.monotonic_ns(), "code": code})
@@ -80,8 +82,10 @@ class Processes:
         return {"pid": self._children[name].pid, "was_pid": last.pid if last else None}
 
     async def pause(self, names: Sequence[str]) -> Facts:
-        """Send SIGSTOP until the kernel reports all processes stopped.
-        Facts: {name: {"pid", "state": "T", or the state of a process that has not stopped}}."""
+        """Send SIGSTOP until the kernel reports that all processes of the nodes are stopped.
+
+        Return {name: {"pid", "state"}}. The state is "T" (stopped), or the state of a process that has not stopped.
+        """
         for name in names:
             self._child(name).paused = True
         pausing = asyncio.ensure_future(self._each(names, _pause))
@@ -109,19 +113,21 @@ class Processes:
         self._child(name).kill()
 
     async def terminate(self, names: Sequence[str]) -> Facts:
-        """Send SIGTERM, also to stopped processes; what has not ended in 10 s is killed.
-        Facts: {name: {"pid", "gone", "exit_code"}}."""
+        """Send SIGTERM, even to stopped processes, and kill the processes that are still alive after 10 s.
+
+        Return {name: {"pid", "gone", "exit_code"}}.
+        """
         await self._after_pauses(names)
         for child in map(self._child, names):
             child.expected, child.paused = True, False
         return await self._each(names, _terminate)
 
     def groups(self) -> dict[int, str]:
-        """Return {pid of its command: name} of the nodes that run."""
+        """Return {pid: node name} for the main process of each running node."""
         return {child.pid: name for name, child in self._children.items() if child.code is None}
 
     def members(self) -> dict[int, str]:
-        """Return {pid: node} of all processes of all nodes."""
+        """Return {pid: node name} for every process of every node."""
         return {pid: name for name, child in self._children.items() for pid in child.tree()}
 
     def is_paused(self, name: str) -> bool:
@@ -133,7 +139,7 @@ class Processes:
         return child.code is None and not (child.paused or child.expected)
 
     def pids(self, name: str) -> Tree:
-        """Return {pid: its parent} of the processes of a node."""
+        """Return {pid: parent pid} for every process of a node."""
         return self._child(name).tree()
 
     def end_all(self) -> None:
@@ -156,7 +162,7 @@ class Processes:
     async def _after_pauses(self, names: Sequence[str]) -> None:
         """Wait for the `pause` calls that are in progress on these nodes.
 
-        A pause is proven by the stopped state of the processes, which an exiting node would no longer show.
+        `pause` must see the processes in the stopped state to confirm the fault, and an exiting node leaves that state.
         """
         if under_way := [pausing for pausing, nodes in self._pausing.items() if {*nodes} & {*names}]:
             await asyncio.wait(under_way)

@@ -31,7 +31,7 @@ CHUNK_BYTES = 2**20
 
 
 async def code_of(pids: Iterable[int]) -> dict[str, str]:
-    """Return {checksum: path} of the processes' executables, and of the scripts and archives in their arguments."""
+    """Return {checksum: path} for each process's executable, and for the scripts and archives on its command line."""
     code: dict[str, str] = {}
     read: set[tuple[int, int]] = set()
     for pid in pids:
@@ -46,7 +46,7 @@ async def code_of(pids: Iterable[int]) -> dict[str, str]:
 
 
 def _files(process: Path) -> Iterator[tuple[Path, str]]:
-    """Yield (where to read it, its name) for each file that may be code."""
+    """Yield (readable path, display name) for each file that may contain the code of a process."""
     yield process / "exe", os.readlink(process / "exe")  # noqa: PTH115
     words = [word for word in os.fsdecode((process / "cmdline").read_bytes()).split("\0") if word]
     for word in dict.fromkeys(part for whole in words for part in (whole, *re.split("[:=]", whole))):

@@ -1,10 +1,11 @@
-"""The parent of a node's command. It adopts the node's orphans, so that they remain its descendants.
+"""The parent process of a node's command. It adopts the node's orphans, so that they remain its descendants.
 
     python -I -S reaper.py COMMAND_PID < SOCKET
 
-It writes the command's exit code to the socket, and ends with the node's last process. When the other end of the
-socket closes, it kills them all. There is one for each node, so it imports as little as possible.
-On a host it is process 1, and ends with the exit code of the last process, which may be a daemon.
+The reaper writes the command's exit code to the socket, and exits when the node's last process has exited. If the other
+end of the socket closes, the reaper kills all of the node's processes. Each node has a reaper, so this module imports
+as little as possible.
+On a host, the reaper has pid 1. It exits with the exit code of the last process, which may be a daemon.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import sys
 
 
 def reap(supervisor: int, command: int) -> int:
-    """Collect children until none is left. Return the exit code of the last."""
+    """Wait until all child processes have exited, and return the exit code of the last one."""
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake, warn_on_full_buffer=False)

@@ -1,4 +1,4 @@
-"""Verbs of clusters whose nodes are processes of a supervisor."""
+"""The operations shared by all clusters whose nodes are child processes of a supervisor."""
 
 from __future__ import annotations
 
@@ -69,12 +69,12 @@ class Supervised(HasDisks):
         return host.last_line(host.output(self._data_dir / node))
 
     def _blame(self, facts: Facts) -> str | None:
-        """Return the problem of the node's machine that explains an exit, or None if there is none."""
+        """Describe the machine problem that caused a node to exit. Return None if there is no such problem."""
         was_filled = bool(self._disks and self._disks.filled)
         return host.trouble(self._data_dir / facts["node"], facts["code"], was_filled=was_filled)
 
     def _may_end(self, node: str) -> bool:
-        """Return whether a fault makes the node end by itself."""
+        """Return whether a disk fault may cause the node to exit on its own."""
         return self._disks is not None and self._disks.excuses(node)
 
     def _fail(self, error: ClusterError) -> None:
@@ -99,7 +99,7 @@ class Supervised(HasDisks):
         return list((await self._ask("still_harmed"))["said"]) + await self.harmed_disks()
 
     async def bypasses(self) -> list[str]:
-        """Return a sentence, with the remedy, for each way in which the nodes' traffic was seen to bypass the links."""
+        """Return a message with a remedy for each observed way in which traffic bypasses the links."""
         return list((await self._ask("bypasses"))["said"])
 
     async def cut(self, links: Sequence[Pair], kind: CutKind) -> Facts:

@@ -1,12 +1,12 @@
-"""The wall clock of another process, which we can make wrong while it runs.
+"""Changes the wall clock of another process while that process is running.
 
-Programs read the time through functions that the kernel maps into every process, the vDSO (vdso(7)). We write a few
-instructions behind the mapped image, where nothing is, and make these functions jump there. This needs no root, no
-library and no compiler, and works for static programs, too. The kernel copies the memory that we change, so no other
-process notices, and nothing is left when the process ends.
+Programs read the time through the vDSO (vdso(7)), a set of functions that the kernel maps into every process. This
+module writes a few instructions into the unused space after the mapped image, and makes those functions jump there.
+This needs no root access, library or compiler, and also works for statically linked programs. The kernel copies the
+changed memory, so other processes are not affected, and nothing remains after the process exits.
 
-Monotonic clocks, and what the kernel does by the wall clock itself (the times of files, and waiting until an absolute
-time), stay true.
+Monotonic clocks stay correct. So do the kernel's own uses of the wall clock, such as file timestamps and waits until an
+absolute time.
 """
 
 from __future__ import annotations
@@ -164,11 +164,11 @@ _AT_SYSINFO_EHDR, _DYNSYM = 33, 11
 
 @dataclass(frozen=True)
 class Read:
-    """The record of a program's reads of its wrong clock.
+    """Statistics on how a program has read its skewed clock.
 
     last_ns:    the true time of the last read
-    ahead_ns:   how far ahead the clock was then
-    true_reads: the reads at which a flickering clock was correct. They do not change last_ns and ahead_ns
+    ahead_ns:   how far ahead the clock was at that read
+    true_reads: the number of reads at which a flickering clock was correct. They do not change last_ns or ahead_ns
     """
 
     reads: int
@@ -181,8 +181,8 @@ class Read:
 class Image:
     """The vDSO, which is the same in all processes.
 
-    functions: {address of a function that is replaced: (its first bytes, the jump that replaces them)}
-    room:      where there is place for our words and code
+    functions: {address of a patched function: (its original first bytes, the jump instruction that replaces them)}
+    room:      the offset of the free space for the injected data and code
     """
 
     size: int
@@ -201,9 +201,9 @@ class WallClock:
         self.at = _vdso(pid)
 
     def state(self) -> Literal["running", "inside", "free"]:
-        """Return "free" if the process can be patched now: it is stopped, and no thread is in the patched bytes.
+        """Return "free" if the process can be patched now, or else the reason why not: "running" or "inside".
 
-        Otherwise return "running" or "inside".
+        "running" means that the process is not stopped. "inside" means that a thread is executing the bytes to patch.
         """
         state = process_state(self.pid)
         if state in ("", "Z", "X"):
@@ -317,7 +317,7 @@ def parse(elf: bytes) -> Image:
 
 
 def _symbols(elf: bytes) -> dict[str, int]:
-    """Return {function: its address}, from the table of dynamic symbols."""
+    """Return {function name: address} from the dynamic symbol table."""
     (sections,), (count,) = struct.unpack_from("<Q", elf, 40), struct.unpack_from("<H", elf, 60)
     headers = [struct.unpack_from("<IIQQQQII", elf, sections + 64 * n) for n in range(count)]
     symbols = {}
@@ -330,7 +330,7 @@ def _symbols(elf: bytes) -> dict[str, int]:
 
 
 def _vdso(pid: int) -> int:
-    """Return where the vDSO of a process is. Raises ProcessLookupError if it has none, as one that has ended."""
+    """Return the address of a process's vDSO. Raises ProcessLookupError if it has none, for example after it exited."""
     try:
         vector = Path(f"/proc/{pid}/auxv").read_bytes()
     except PermissionError:

@@ -1,4 +1,4 @@
-"""The requests about processes, which the supervisor and the agents on other machines answer (machine/pipe.py)."""
+"""The handlers for process requests (machine/pipe.py), shared by the supervisor and the agents on other machines."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from crosswind.clusters.process.wall_clocks import WallClocks
 
 
 class ProcessVerbs:
-    """A base whose public coroutines are verbs. `name` is one node, and `names` are several."""
+    """A base class in which each public coroutine handles one request. `name` is a node's name; `names` is a list."""
 
     _processes: Processes | None = None
 
@@ -34,8 +34,10 @@ class ProcessVerbs:
     async def run(
         self, argv: list[str], env: dict[str, str], directory: str, within_s: float, host: Facts | None = None
     ) -> int | None:
-        """Run a command, and kill what it leaves behind. Its output goes to the logs in `directory`.
-        Result: its exit code; None if its time was up."""
+        """Run a command, and then kill any processes that it left running. Its output goes to the logs in `directory`.
+
+        Return the command's exit code, or None if it timed out.
+        """
         place = Host(**host) if host else None
         child = Child(argv, env, Path(directory), (), lambda code: None, host=place, daemons=False)
         try:

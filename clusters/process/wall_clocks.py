@@ -1,4 +1,4 @@
-"""Wrong wall clocks for all processes of a node (vdso.py), also for those that start while the fault lasts."""
+"""Skews the wall clock (vdso.py) of every process of a node, including processes that start during the fault."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ REMEDIES = {
 class Wrong:
     """The wall-clock fault of one node.
 
-    read: {(pid, vDSO address of its current program): the record of its clock reads}
+    read: {(pid, vDSO address): statistics on the clock reads of the program that has its vDSO at that address}
     """
 
     jump_ns: int
@@ -44,9 +44,9 @@ class Wrong:
     period_ns: int = 0
 
     def note(self, clock: WallClock) -> bool:
-        """Record a process' clock reads. Return False if the process is new and its clock has yet to be set.
+        """Record how a process has read its clock. Return False if the process is new and its clock is not set yet.
 
-        A fork starts with its parent's clock and counts, and a newly executed program starts with a correct clock.
+        A forked process inherits its parent's clock and counters. A newly executed program starts with a correct clock.
         """
         read = clock.read() if (clock.pid, clock.at) in self.read else None
         if read:
@@ -62,9 +62,9 @@ class WallClocks:
         self._wrong: dict[str, Wrong] = {}
 
     async def skew(self, name: str, jump_ms: float, share: float, period_ms: float = 0) -> Facts:
-        """Make a node's wall clock jump by `jump_ms`, and run faster by `share` from then on.
+        """Make a node's wall clock jump by `jump_ms`, and then run at 1 + `share` times its normal rate.
 
-        period_ms: if not 0, the clock alternates between wrong and correct, for this long each
+        period_ms: if not 0, the clock switches between wrong and correct at this interval
         """
         await self.unskew(name)
         wrong = self._wrong[name] = Wrong(

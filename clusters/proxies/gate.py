@@ -36,8 +36,8 @@ class _Request:
     """A request, from its arrival until its reply has been forwarded.
 
     state:   "held", "sent", "waits" (blocked in the server), "answered" (its reply is held), or "done"
-    is_step: False for routine requests such as handshakes, and for an idle worker's wait for a job. These are not held
-    doubt:   why the state is only a guess, or ""
+    is_step: False for requests that are never held: routine ones such as handshakes, and an idle worker's wait for jobs
+    doubt:   the reason why `state` is uncertain, or "" if it is certain
     """
 
     tap: Tap
@@ -51,12 +51,12 @@ class _Request:
 
 
 class Gate:
-    """Holds and releases the requests of one `together` call.
+    """Holds and releases the requests during one call of `together`.
 
-    workers:  the nodes without a port
-    servers:  {node: the connection on which to ask it about lock waits}
-    activity: takes the nodes to ignore, and returns a value that changes whenever a thread has run, or None while a
-        thread is running
+    workers:  the nodes that have no port
+    servers:  {node: a separate connection for querying that node's lock waits}
+    activity: a function that takes the nodes to ignore. Its result changes whenever a thread has run, and is None
+        while a thread is running
     """
 
     def __init__(
@@ -154,9 +154,9 @@ class Gate:
         return False
 
     def report(self) -> list[Facts]:
-        """Return the facts of the requests that are steps, and of idle workers' waits for a job, in order of arrival.
+        """Return a description of each request that is a step of the schedule or is blocked, in order of arrival.
 
-        Requests that are done are reported only once.
+        An idle worker's wait for a job is such a blocked request. A finished request is reported only once.
         """
         requests = [it for it in self._requests.values() if it.is_step or it.state == "waits"]
         self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}

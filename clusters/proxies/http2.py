@@ -26,10 +26,10 @@ class Frame(NamedTuple):
 
 
 class Frames:
-    """Follows the frames of one direction of a connection, given its bytes in any pieces.
+    """Tracks the frames in one direction of a connection. The bytes may arrive in chunks of any size.
 
-    client: this is the direction from the connection's client to its server
-    opaque: the connection speaks another protocol
+    client: whether this is the direction from the client to the server
+    opaque: whether the connection uses a protocol other than HTTP/2
     """
 
     def __init__(self, *, client: bool, opaque: bool = False) -> None:
@@ -44,10 +44,10 @@ class Frames:
         self._seen = self._passed = (0, False)
 
     def split(self, data: bytes, admit: Callable[[Frame], bool]) -> tuple[bytes, bytes]:
-        """Split bytes into (those that pass, those that are held back). Ask `admit` once at each frame's start.
+        """Split `data` into (bytes to forward, bytes to hold back). `admit` decides whether a frame is forwarded.
 
-        A frame keeps that answer, even if `admit` would later decide otherwise. Up to one header or small frame that
-        is still incomplete is kept until the next call.
+        `admit` is called once, at the start of each frame, and its answer applies to the whole frame. An incomplete
+        header or an incomplete small frame is buffered until the next call.
         """
         parts: tuple[list[bytes], list[bytes]] = ([], [])
         data = self._pending + data
@@ -68,10 +68,10 @@ class Frames:
         return b"".join(parts[0]), b"".join(parts[1])
 
     def says_of_itself(self, frame: Frame) -> bool:
-        """Return whether a frame controls the connection, and may overtake messages that were held back.
+        """Return whether a frame is a control frame that may overtake the messages that are held back.
 
-        A WINDOW_UPDATE may do so only if the peer knows its stream; otherwise it would be an error. The
-        rest of a header block that has begun must follow, since nothing may come between its frames.
+        A WINDOW_UPDATE may overtake them only if the peer already knows its stream; otherwise it would be an error.
+        If the start of a header block was forwarded, the rest must follow, since no other frame may come in between.
         """
         if frame.kind == WINDOW_UPDATE:
             own = self._client and frame.stream % 2 == 1
@@ -86,7 +86,7 @@ class Frames:
         self._passed = self._seen
 
     def rest(self) -> bytes:
-        """Return the rest of a frame that the end of the connection has cut short."""
+        """Return the buffered bytes of a frame that was still incomplete when the connection ended."""
         rest, self._pending = self._pending, b""
         return rest
 

@@ -12,7 +12,7 @@ _LINK = re.compile(r"\s*([A-Za-z][\w-]*?)\s*->\s*([A-Za-z][\w-]*|\S+:\d+|[/@]\S+
 
 
 def parse_links(option: str, given: object) -> list[Pair]:
-    """Return the links that one text, or several, name. Raises ValueError, whose message names the option."""
+    """Parse `given`, a text or a list of texts, into links. Raises ValueError with a message that names `option`."""
     links = []
     for text in given if isinstance(given, (list, tuple, set, frozenset)) else [given]:
         if not (isinstance(text, str) and (found := _LINK.fullmatch(text))):

@@ -37,7 +37,7 @@ HELD_BYTES = 16 * 1024 * 1024
 
 
 class End(Enum):
-    """How a sender has ended its direction of a connection. With CLOSE, a fault ends both directions cleanly."""
+    """How a sender ended its direction of a connection. CLOSE means that a fault closed both directions cleanly."""
 
     FIN = "fin"
     RESET = "reset"
@@ -47,12 +47,12 @@ class End(Enum):
 class Link:
     """The link from `source` to `destination`.
 
-    delay_s:           its own delay, one way
-    extra_s, jitter_s: a fault's delay in addition; each piece takes up to jitter_s longer, in order
-    rate_bytes_s:      None: unlimited
-    request_delays:    (share, max_s) of each fault that delays single requests of `source`; the last one applies
-    http2:             whether its connections may speak HTTP/2, which a cut of messages needs; other protocols
-                       may begin with the same bytes
+    delay_s:           the base one-way delay
+    extra_s, jitter_s: the delay that a fault adds. Each chunk takes up to jitter_s longer, but the order is kept
+    rate_bytes_s:      the bandwidth limit, or None for no limit
+    request_delays:    (share, max_s) for each fault that delays single requests from `source`; the last one applies
+    http2:             whether connections may use HTTP/2, which a cut of kind "messages" requires. The first bytes
+                       alone do not prove it, since other protocols may begin in the same way
     """
 
     def __init__(
@@ -112,7 +112,7 @@ class Link:
         return self._rng.uniform(max_s / 2, max_s)
 
     def bytes_in(self, period_s: float, at_most: int) -> int:
-        """Return how many bytes the link carries in that time: at most `at_most`, at least 1 KiB."""
+        """Return how many bytes the link can carry in `period_s`, but at most `at_most` and at least 1 KiB."""
         return (
             at_most
             if self.rate_bytes_s is None
@@ -159,13 +159,12 @@ class Link:
 
 
 class Flow:
-    """One direction of one connection: reads from the sender, and writes to the receiver when the bytes are
-    due.
+    """One direction of one connection. It reads from the sender, and writes to the receiver after the link's delay.
 
-    on_end(end): called when the sender's end has been passed on, or could not be
-    on_data:     gets what is read, and passes on to `take` what the receiver shall get
+    on_end(end): called after the sender's close or reset was forwarded, or could not be forwarded
+    on_data:     called with the bytes that are read. It must call `take` with the bytes to send to the receiver
     on_fin:      called when the sender's FIN is read, before the link's delay
-    counted:     False for Crosswind's own measurements, whose bytes prove no fault
+    counted:     False for Crosswind's own measurement traffic, which is no evidence that a fault had an effect
     """
 
     def __init__(
@@ -227,11 +226,11 @@ class Flow:
 
     @property
     def is_carrying(self) -> bool:
-        """Tell whether the flow has queued bytes or is still connecting, and nothing holds it back."""
+        """Return whether the flow is active: it has queued bytes or is still connecting, and is not being held back."""
         return not (self.hold or self.kept_out) and (bool(self._queue) or self._sink is None)
 
     def fall_silent(self) -> None:
-        """Stop forwarding for good. Not even the sender's close or reset reaches the receiver."""
+        """Stop forwarding permanently. Even a close or reset by the sender no longer reaches the receiver."""
         self._ended = True
         self._read_no_more()
 
@@ -273,7 +272,7 @@ class Flow:
         return self._held_bytes + (self._queued_bytes if self.kept_out else 0)
 
     def waiting_bytes(self) -> int:
-        """Return the number of bytes in the kernel's buffer (FIONREAD). It grows while the sender goes on."""
+        """Return the number of unread bytes in the kernel's buffer (FIONREAD). It grows as the sender sends more."""
         try:
             waiting = fcntl.ioctl(self._source.fileno(), termios.FIONREAD, b"\0" * 4)
         except (OSError, ValueError):  # closed

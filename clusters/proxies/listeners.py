@@ -1,9 +1,9 @@
-"""Links between nodes that each have a single address, which all their peers dial.
+"""Links between nodes, for systems in which all peers connect to a node at the same address.
 
-Systems such as etcd, Redis or NATS advertise one address for each node, so the dialled address does not tell a proxy
-which link a connection belongs to. Here each node has one proxy for each port, and the process that dialled
-identifies the link (owners.py). Connections of a node to itself run over no link, nor do those of clients unless
-there are taps. A node sees its peers call from their public addresses, since some systems dial back to these.
+Systems such as etcd, Redis or NATS advertise one address for each node, so a proxy cannot tell from the address which
+link a connection belongs to. Instead, each node has one proxy for each port, and the proxy identifies the link by the
+calling process (owners.py). A node's connections to itself use no link. Client connections use a link only if there are
+taps. Connections from a peer appear to come from that peer's public address, because some systems connect back to it.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Route:
 
 
 class Routes(Network):
-    """Links between every two ends, for connections whose caller is known only once they are accepted."""
+    """Links between all pairs of endpoints, for connections whose caller is identified only after `accept`."""
 
     _round_trip_timeout_s = 3.0
 
@@ -96,16 +96,16 @@ class Routes(Network):
 
 
 class Doors(Routes):
-    """The links between nodes on one block of addresses. Raises OSError if an address is taken.
+    """The links between the nodes in one address block. Raises OSError if an address is already in use.
 
-    real, public:  where each node listens, and where other nodes dial it
-    members:       returns {pid: name} of all processes that run now
-    delay_s:       one way, between every two nodes
-    stall_limit_s: how long a connection may stall at a cut until it is reset
-    taps:          for faults on requests and replies; with them, CLIENT has links too
-    external:      {node: host} of servers that run already
+    real, public:  the addresses at which each node listens, and the addresses to which other nodes connect
+    members:       a function that returns {pid: node name} for all running processes
+    delay_s:       the one-way delay between any two nodes
+    stall_limit_s: how long a cut may stall a connection before the connection is reset
+    taps:          the taps, for faults on requests and replies. If they are given, CLIENT has links too
+    external:      {node: host} for servers that are already running
     anonymous:     the pairs (caller, server) whose connections do not come from the caller's public address
-    binds_all:     the nodes that may bind their ports on all addresses, whose public ports are therefore others
+    binds_all:     the nodes that may bind their ports on all addresses. Their public ports get different numbers
     """
 
     def __init__(
@@ -257,7 +257,10 @@ def lease(make: Callable[[int], Doors]) -> tuple[int, Doors]:
 
 
 def _in_front(address: Address) -> socket.socket:
-    """Listen on an external server's port number, or on a free port if the server has bound it on all addresses."""
+    """Open a proxy listener with the external server's port number, or with any free port if that one is in use.
+
+    The port is in use if the server has bound it on all addresses.
+    """
     try:
         return listen(address)
     except OSError:

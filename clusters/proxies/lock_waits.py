@@ -153,7 +153,7 @@ class LockWaits:
         return is_new
 
     async def _ask(self, request: bytes, until: bytes = b"(?!)") -> bytes:
-        """Send a request, and return the reply once it is whole, or matches `until`."""
+        """Send a request, and return the reply as soon as it is complete or matches the regular expression `until`."""
         assert self._streams
         reader, writer = self._streams
         self._watcher.sent(request)

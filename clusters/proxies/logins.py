@@ -38,9 +38,10 @@ async def postgres(ask: Ask, user: bytes, password: bytes) -> bool:
 
 
 def postgres_answer(request: bytes, user: bytes, password: bytes, nonce: bytes) -> bytes | None:
-    """Return the answer to the body of an authentication request, or None if that asks for no password.
+    """Return the response to a PostgreSQL authentication request, or None if the request needs no password.
 
-    nonce: random bytes, which are the same throughout one login
+    request: the body of the server's message
+    nonce:   random bytes, which must stay the same during one login
     """
     method, data, first = int.from_bytes(request[:4]), request[4:], b"n=,r=" + base64.b64encode(nonce)
     if method == _CLEARTEXT:
@@ -82,7 +83,7 @@ async def mysql(ask: Ask, user: bytes, password: bytes) -> bool:
 
 
 def packet(sequence: int, payload: bytes) -> bytes:
-    """Return a packet of MySQL."""
+    """Build a MySQL packet from a sequence number and a payload."""
     return len(payload).to_bytes(3, "little") + bytes([sequence]) + payload
 
 
@@ -95,7 +96,7 @@ def _scramble(method: bytes, password: bytes, nonce: bytes) -> bytes:
 
 
 def _encrypt(message: bytes, pem: bytes) -> bytes:
-    """Encrypt by RSA-OAEP (RFC 8017), for a key of 2,048 bits or more with the usual exponent."""
+    """Encrypt a message with RSA-OAEP (RFC 8017). The key must have at least 2,048 bits and the exponent 65537."""
 
     def masked(data: bytes, seed: bytes) -> bytes:
         return _xor(data, b"".join(hashlib.sha1(seed + it.to_bytes(4)).digest() for it in range(len(data))))

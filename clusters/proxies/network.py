@@ -51,7 +51,7 @@ class Network:
             self._proxies[a, b] = Proxy(listener, destinations[b], self._links[a, b], self._links[b, a])
 
     async def cut(self, pairs: Sequence[Pair], kind: CutKind) -> dict[str, Any]:
-        """Cut links; return the facts of CanCut when they have held traffic back, or after 2 s."""
+        """Cut links, and wait up to 2 s until they have held back traffic. Return the result that CanCut defines."""
         links = [self._link(pair) for pair in pairs]
         for pair in pairs:
             both = (self._links[pair], self._links[pair[1], pair[0]])
@@ -99,7 +99,10 @@ class Network:
         return []
 
     def doubts(self, pairs: Sequence[Pair]) -> dict[str, Any]:
-        """Return {"doubt": reason} if the held or delayed bytes on these links do not prove a fault, or else {}."""
+        """Return {"doubt": reason} if it is uncertain that a fault on these links had an effect, or else {}.
+
+        The evidence for an effect is the bytes that the links have held back or delayed.
+        """
         return {}
 
     async def delay(self, pairs: Sequence[Pair], extra_s: float, jitter_s: float) -> dict[str, Any]:
@@ -128,7 +131,7 @@ class Network:
     async def delay_requests(
         self, pairs: Sequence[Pair], share: float, max_s: float, wait: bool
     ) -> dict[str, Any]:
-        """Start to delay a share of the requests on these links, and return the facts of CanDelayRequests.
+        """Start to delay the fraction `share` of the requests on these links. CanDelayRequests defines the result.
 
         wait: whether to wait up to 2 s until a request has been delayed
         """

@@ -1,7 +1,7 @@
-"""Tells the repeats of a poll from other exchanges.
+"""Detects repeated polls among the exchanges.
 
-A poll is an exchange that is known to change nothing. A repeat has the same request and reply as two earlier polls,
-and its caller has only polled since.
+A poll is an exchange that is known to change nothing. A poll is a repeat if two earlier polls had the same request and
+reply, and the caller has sent only polls since then.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from typing import Any
 
 
 class Polls:
-    """Follows the log of exchanges (taps.py), and recognises repeated polls.
+    """Reads the log of exchanges (taps.py), and detects repeated polls.
 
-    A poll is an exchange that is known to have changed nothing. It is a repeat if its caller has made two equal
-    ones before, and has only polled since. The second poll is not a repeat, since the first try may come from other
-    code than the loop that follows it.
+    A poll is an exchange that is known to have changed nothing. A poll is a repeat if its caller has made two identical
+    polls before, and has sent only polls since then. The second poll does not count as a repeat, because the first one
+    may come from different code than the polling loop.
     """
 
     def __init__(self) -> None:
@@ -24,7 +24,7 @@ class Polls:
         self._seen: dict[str, Counter[int]] = defaultdict(Counter)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
-        """Take the log's next entry, and tell whether it only repeats a poll."""
+        """Process the next log entry, and return whether it is a repeated poll."""
         seen, content = self._seen[entry["source"]], entry["content"]
         is_repeat = seen[content] > 1
         if entry["side"] != "reply" and entry.get("one_way"):

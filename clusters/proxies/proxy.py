@@ -1,4 +1,4 @@
-"""Proxies between sites: they open connections through links, and decide how each recovers from a cut."""
+"""Proxies between sites. They forward connections over links, and decide how each connection recovers from a cut."""
 
 from __future__ import annotations
 
@@ -156,7 +156,7 @@ class Connection:
         self._dialling = self._loop.create_task(self._connect())
 
     def _redial(self, sent: bytes) -> None:
-        """Reconnect to the server from 127.0.0.1 and resend the caller's bytes, unnoticed by the caller."""
+        """Reconnect to the server from 127.0.0.1, and resend the caller's bytes. The caller does not notice this."""
         assert self._backward and self._server
         self._on_refused()
         self._forget_timers()
@@ -255,7 +255,7 @@ class Connection:
             self._when_heard(flows, [flow.waiting_bytes() for flow in flows])
 
     def _when_heard(self, flows: list[Flow], waiting_bytes: list[int]) -> None:
-        """Release flows a round trip after one of their senders has sent more."""
+        """Wait until the sender of any flow sends more bytes, and release all the flows one round trip later."""
         now_s = self._loop.time()
         if any(flow.waiting_bytes() > before for flow, before in zip(flows, waiting_bytes, strict=True)):
             self._later(now_s + self._round_trip_s, lambda: self._release(flows))
@@ -367,7 +367,7 @@ def prepare(end: socket.socket) -> None:
 
 
 def messages_only(cut: CutKind | None) -> CutKind | None:
-    """Return `cut` if it is a cut of messages, or else None. Only that kind affects a connection that is opening."""
+    """Return `cut` if its kind is "messages", or else None. Only that kind affects a connection during its setup."""
     return cut if cut == "messages" else None
 
 

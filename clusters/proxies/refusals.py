@@ -1,4 +1,4 @@
-"""Notices when a server refuses a peer for its address, as servers do that trust only 127.0.0.1 by default."""
+"""Detects that a server rejects a peer because of the peer's address. Some servers trust only 127.0.0.1 by default."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
 
 
 class Tapping:
-    """The supervisor's base class with the verbs for taps and traps. A link is [caller, server]."""
+    """A base class of the supervisor that handles the requests for taps and traps. A link is [caller, server]."""
 
     def _open_taps(self, kill: Callable[[str], None], seed: int, *, naming: bool) -> Taps:
         self._taps, self._draws = Taps(kill, naming=naming), Random(f"{seed}/replies")
@@ -23,9 +23,9 @@ class Tapping:
         return self._taps
 
     async def lose_messages(self, links: list[list[str]], fate: Fate, share: float, wait: bool) -> Facts:
-        """Start to lose a share of the messages on these links. With `wait`, wait briefly until one is lost.
+        """Start to drop the fraction `share` of the messages on these links. If `wait`, wait briefly for a loss.
 
-        Return the facts of CanLoseReplies if `fate` is "reset", and those of CanClose if it is "close".
+        The result is defined by CanLoseReplies if `fate` is "reset", and by CanClose if `fate` is "close".
         """
         losing = [self._taps.losing.setdefault((a, b, fate), Losing(share, self._draws)) for a, b in links]
         for link in losing:
@@ -75,7 +75,7 @@ class Tapping:
         self._taps.makers |= {(a, b): partial(DecryptingTap, self._decryptor) for a, b in links}
 
     async def undecrypted(self) -> Facts:
-        """Return {"problem": [a link that cannot be decrypted, why] or None, "doubts": [sentences]}."""
+        """Return the decryption problems as {"problem": [link, reason] or None, "doubts": [warning messages]}."""
         return {"problem": await self._decryptor.problem(), "doubts": [*self._decryptor.doubted.values()]}
 
     async def set_trap(
@@ -107,7 +107,7 @@ class Tapping:
         return await asyncio.shield(self._traps[number].hit)
 
     async def await_caller(self, number: int) -> Facts:
-        """Wait until the caller gives up on a late reply, or gets it."""
+        """Wait until the caller either receives the delayed reply or stops waiting for it."""
         return {"gave_up": await asyncio.shield(self._traps[number].gave_up)}
 
     async def is_silent(self, number: int) -> Facts:

@@ -76,7 +76,7 @@ class Holder(Protocol):
     """The interface that holds requests to put them in order (gate.py)."""
 
     def arrive(self, tap: Tap, pieces: list[Piece]) -> None:
-        """Take note of pieces before they pass."""
+        """Record newly arrived pieces before they are forwarded."""
 
     def holds(self, piece: Piece) -> bool:
         """Return whether a piece, and all pieces after it, must wait until `Tap.go_on` is called."""
@@ -126,7 +126,7 @@ class Trap:
             self._repeats.add((entry["number"], entry["side"]))
 
     def sees(self, piece: Piece) -> Piece:
-        """Return the piece to match: `piece.turn` if the trap targets turns (turns.py), or else `piece`."""
+        """Return the piece to compare with `at`: `piece.turn` if the trap targets turns (turns.py), or else `piece`."""
         return piece.turn if piece.turn and self.at in ("turn", "turn -> reply") else piece
 
     def strikes(self, link: Pair, piece: Piece) -> bool:
@@ -184,11 +184,11 @@ class Losing:
 class Taps:
     """The state that all taps of one cluster share: the armed faults, and the log of exchanges.
 
-    naming:    whether exchanges are parsed. Traps and the log need that
-    kill:      kills a node at once
-    losing:    {(caller, server, what happens instead of a lost message): the fault, with its share}
-    parsers:   {server: a user's parser for its connections}
-    listeners: called with each request and reply
+    naming:    whether exchanges are parsed, which traps and the log require
+    kill:      a function that kills a node at once
+    losing:    {(caller, server, how the connection ends when a message is lost): the fault that loses messages}
+    parsers:   {server: the user-defined parser for its connections}
+    listeners: functions that are called with each request and reply
     open:      the taps of the open connections whose exchanges are parsed
     asked:     {caller: its last request}
     """
@@ -208,11 +208,11 @@ class Taps:
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
     def tap(self, link: Pair, reset: Callable[[], None], wire: Wire) -> Tap:
-        """Create the tap for a new connection, with the link's factory in `makers` if it has one."""
+        """Create the tap for a new connection. If `makers` has a factory for the link, use that factory."""
         return self.makers.get(link, Tap)(self, link, reset, wire)
 
     def lift_gate(self) -> None:
-        """Let everything pass that the gate holds."""
+        """Remove the gate, and forward all pieces that it was holding."""
         self.gate = None
         for tap in [*self.open]:
             tap.go_on()
@@ -223,7 +223,10 @@ class Taps:
         return list(islice(self._log, first, first + PAGE))
 
     def see(self, link: Pair, piece: Piece, *, then_idle: bool = False) -> Trap | None:
-        """Log a piece, and return the trap that it triggers, if any. `then_idle` is as in Seen."""
+        """Log a piece, and return the trap that it triggers, or None.
+
+        then_idle: whether the piece is a reply after which the connection has no request in flight
+        """
         if piece.names:
             self.note(link, piece, piece.side)
             self._log[-1]["then_idle"] = then_idle
@@ -247,7 +250,7 @@ class Taps:
     def see_sent(self, link: Pair, piece: Piece) -> Trap | None:
         """Return the trap that fires after a one-way message was sent, or None.
 
-        The moment after sending gets a log entry only if a trap fires.
+        The "sent" event is logged only if a trap fires.
         """
         sent = replace(piece, data=b"", side="reply", label=f"{piece.label}{SENT}", error=None, turn=None)
         if trap := self._spring(link, sent):
@@ -304,11 +307,15 @@ class Taps:
 
 
 class Tap:
-    """The tap on one connection. Pieces wait in a queue for each direction, and leave it unless that is held.
+    """The tap on one connection. It queues the pieces of each direction, and forwards them unless they are held.
 
-    Nothing passes after a fault has ended or silenced the connection.
-    link: (caller, server). reset: resets the connection. wire: for faults that add or hold bytes
-    opening: its first exchanges, which tell who has logged in. asked: its last request
+    Nothing is forwarded after a fault has ended or silenced the connection.
+
+    link:    (caller, server)
+    reset:   a function that resets the connection
+    wire:    the connection, for faults that insert or hold bytes
+    opening: the connection's first exchanges, which show who has logged in
+    asked:   the connection's last request
     """
 
     def __init__(self, taps: Taps, link: Pair, reset: Callable[[], None], wire: Wire | None = None) -> None:
@@ -363,9 +370,9 @@ class Tap:
         return (b"", "hold") if side in self._held else self._drain(side)
 
     def _buffer(self, pieces: list[Piece]) -> list[Piece]:
-        """Return the pieces that are ready, but keep back the start of a buffered request that has no name yet.
+        """Return the pieces that are ready. If a request is buffered and has no name yet, hold back its first bytes.
 
-        The kept bytes are later returned in one piece with the bytes that give the request its name.
+        Those bytes are returned later, joined into one piece with the bytes that determine the request's name.
         """
         if pieces and (start := self._buffered):
             first, self._buffered = pieces[0], None
@@ -393,7 +400,10 @@ class Tap:
         return None if self._has_ended else self._taps.gate
 
     def note_fin(self) -> None:
-        """Handle the caller's FIN. If the caller has sent no request since the last reply, log that it was not idle."""
+        """Handle the caller's FIN.
+
+        If the caller has sent no request since the last reply, log that the connection did not stay open and idle.
+        """
         if self.asked and "reply" in self.asked.named and self._taps.asked.get(self._link[0]) is self.asked:
             self._taps.amend(self.asked, "reply", then_idle=False)
 
@@ -459,7 +469,7 @@ class Tap:
         return b"".join(map(self._forward, rest)), "reset"
 
     def _forward(self, piece: Piece) -> bytes:
-        """Return the bytes for the piece's receiver. A transient error may replace them, and answer the sender."""
+        """Return the bytes to send to the receiver. A transient error may replace them, and may reply to the sender."""
         assert self._watcher
         onward, back = self._watcher.forward(piece)
         if back and self._wire:
@@ -483,7 +493,7 @@ class _LateReply:
         taps.listeners.append(self._hear)
 
     def deliver(self, *, gave_up: bool = False) -> None:
-        """Let the reply go, if it is still held."""
+        """Forward the reply if it is still held."""
         if self._trap.is_silent:
             self._trap.is_silent = False
             self._trap.decide(gave_up=gave_up)

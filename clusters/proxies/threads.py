@@ -1,4 +1,4 @@
-"""Tells from /proc whether the threads of a process tree have slept."""
+"""Uses /proc to detect whether all threads of a process tree have been idle."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _GONE = (FileNotFoundError, ProcessLookupError, PermissionError)
 
 
 class Threads:
-    """The threads of some processes and their descendants, without those of the caller."""
+    """The threads of some processes and their descendants. The threads of the current process are excluded."""
 
     def __init__(self, *roots: int) -> None:
         self._roots = roots

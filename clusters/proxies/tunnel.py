@@ -23,7 +23,7 @@ class Tunnel:
         self._ends: dict[int, _End] = {}
 
     def open(self, number: int) -> asyncio.Protocol:
-        """Return the protocol for this side's socket of a connection. Both sides give it the same number."""
+        """Return the asyncio protocol for the local socket of connection `number`. Both sides use the same number."""
         end = self._ends[number] = _End(
             lambda event, data: self._send(number, event, data), lambda: self._ends.pop(number, None)
         )

@@ -1,5 +1,6 @@
-"""Other machines, each behind one `ssh` process that carries a pipe (machine/pipe.py).
+"""Runs nodes on other machines. Each machine is controlled through a pipe (machine/pipe.py) over one `ssh` process.
 
-`connection.py` starts `guard.py` there, which holds the machine and starts `agent.py`. The agent has the same verbs,
-shaper and disks as a local cluster. All that runs there needs only Python 3.9 and the files of `bundle.py`.
+`connection.py` starts `guard.py` on the machine, and `guard.py` locks the machine and starts `agent.py`. The agent
+handles the same requests as a local cluster, and uses the same shaper and disks. The remote code needs only Python 3.9
+and the files that `bundle.py` sends.
 """

@@ -1,8 +1,8 @@
-"""Runs one node on a machine, with its disk and its end of the links.
+"""Runs one node on a machine, and manages the node's disk and its side of the network links.
 
-The agent's lease is a kernel timer that each heartbeat restarts. If the timer expires, it kills this process, even one
-that hangs. Then the kernel removes the network rules, the reaper kills the node, the disk unmounts itself, and guard.py
-removes the files.
+The agent's lease is a kernel timer that each heartbeat restarts. If the timer expires, it kills this process, even if
+the process hangs. Then the kernel removes the network rules, the reaper kills the node, the disk unmounts itself, and
+guard.py removes the files.
 """
 
 from __future__ import annotations
@@ -44,10 +44,10 @@ NO_ROOT = "its user is not root, and has no sudo without a password"
 
 
 class Agent(ProcessVerbs):
-    """Answers requests: each public coroutine is a verb.
+    """Handles requests from the harness. Each public coroutine implements one kind of request.
 
-    path, connection: PATH and SSH_CONNECTION of the login
-    no_host: why the node cannot have namespaces of its own; "" if it can
+    path, connection: the values of PATH and SSH_CONNECTION in the SSH session
+    no_host: the reason why the node cannot have its own namespaces, or "" if it can
     """
 
     def __init__(self, tell: pipe.Tell, token: str, path: str, connection: str, no_host: str) -> None:
@@ -115,9 +115,9 @@ class Agent(ProcessVerbs):
         return self._no_host if ability == "hosts" else ""
 
     async def find(self, names: list[str]) -> dict[str, str]:
-        """Return {name: where it was found} for those programs, files and Python packages that this machine has.
+        """Return {name: location} for each of the given programs, files and Python packages that this machine has.
 
-        A program may be in another folder here than on the harness' machine.
+        A program may be in a different folder here than on the harness' machine.
         """
 
         def look(name: str) -> str | None:
@@ -131,7 +131,10 @@ class Agent(ProcessVerbs):
     # Addresses.
 
     async def listen(self, address: str, ports: list[int]) -> list[int]:
-        """Listen on the node's ports, to answer `call` from other machines. Return the ports, with 0 resolved."""
+        """Listen on the node's ports, so that other machines can test them with `call`. Return the port numbers.
+
+        For port 0, the result has the port that the kernel chose.
+        """
 
         async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with contextlib.closing(writer), contextlib.suppress(OSError, ValueError):
@@ -159,7 +162,7 @@ class Agent(ProcessVerbs):
         return self._callers
 
     async def name_nodes(self, addresses: dict[str, str]) -> None:
-        """Let our children resolve these names. The machine's own /etc/hosts stays as it is."""
+        """Make these host names resolvable for child processes, without changing the machine's own /etc/hosts."""
         if not self._no_host:
             lines = "".join(f"{address} {name}\n" for name, address in addresses.items())
             (self._work / "hosts.names").write_bytes(lines.encode() + Path("/etc/hosts").read_bytes())
@@ -184,17 +187,17 @@ class Agent(ProcessVerbs):
         return base64.b64encode(_read(Path(path), at)).decode()
 
     async def unpack(self, path: str) -> None:
-        """Unpack an archive of the harness into the cluster's directory, and remove it."""
+        """Unpack an archive from the harness into the cluster's directory, and delete the archive."""
         with tarfile.open(path) as files:
             files.extraction_filter = lambda member, _: member
             await asyncio.to_thread(files.extractall, self._work)
         Path(path).unlink()
 
     async def log_files(self, directory: str, wanted: list[str], copies: Facts) -> Facts:
-        """Return {file: [path for `get`, offset from which to fetch]} for the node's log files.
+        """Return {file: [path, offset]} for the node's log files. The harness passes these values to `get`.
 
-        The offset is None if the harness' copy is complete.
-        copies: {file: the `mark` of the harness' copy}
+        The offset is where the missing data starts, or None if the harness' copy is complete.
+        copies: {file: the fingerprint of the harness' copy, computed by `mark`}
         """
         if self._disk:
             paths = {file: Path(at) for file, (at, _) in (await self._disk.wait_for("files")).items()}
@@ -263,7 +266,7 @@ class Agent(ProcessVerbs):
         await shaper.move({}, [])
 
     async def _on_disk(self, argv: list[str]) -> list[str]:
-        """Move the files that have arrived onto the disk, and return the command that sees it."""
+        """Move the received files onto the node's disk, and return `argv` wrapped so that it uses that disk."""
         if self._disk is None:
             return argv
         await self._disk.wait_for("take")
@@ -297,7 +300,7 @@ async def call(token: str, caller: str, address: str, ports: list[int]) -> str:
 
 
 def mark(path: Path, size: int) -> list[int]:
-    """Return a fingerprint of a file's first `size` bytes: their number, and a checksum of both ends."""
+    """Return a fingerprint of a file's first `size` bytes: [size, checksum of the first and last 4 KiB of them]."""
     with path.open("rb") as file:
         ends = [os.pread(file.fileno(), min(size, 4096), at) for at in (0, max(0, size - 4096))]
     return [size, zlib.crc32(b"".join(ends))]

@@ -56,7 +56,7 @@ def code() -> bytes:
 
 
 def script(token: str) -> bytes:
-    """Return what `sh` on the machine reads first. token: the same for all machines of one cluster"""
+    """Return the startup script for `sh` on the remote machine. `token` is the same for all machines of a cluster."""
     boot = _BOOT.format(listening=f"\n{json.dumps(LISTENING)}\n".encode())
     boot += RECEIVE.format(size=len(code()), module="crosswind.clusters.ssh.guard")
     return _SCRIPT.format(

@@ -153,7 +153,7 @@ class Connection:
                     return
 
     async def mirror(self, directory: Path, wanted: Sequence[str], into: Path) -> list[str]:
-        """Bring the copies of the log files in a directory of the machine up to date. Return their names."""
+        """Update the local copies in `into` of the log files in the remote `directory`. Return the file names."""
         if not wanted:
             return []
         copies = {
@@ -249,7 +249,7 @@ class Connection:
 
 
 def _below(directory: Path, name: str) -> Path:
-    """Return the local path of a file that a machine names. Raises ClusterError if it is outside `directory`."""
+    """Return the local path for a file name sent by a machine. Raises ClusterError if it is outside `directory`."""
     if name.startswith("/") or ".." in name.split("/"):
         raise ClusterError(
             f"a machine sent the file name {name!r}, which could point outside the target folder"

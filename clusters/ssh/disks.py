@@ -1,4 +1,4 @@
-"""Disks on other machines. Only their commands travel; the faults are those of disks/of_nodes.py."""
+"""Disks on other machines. This module only forwards commands to them; disks/of_nodes.py implements the faults."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from crosswind.clusters.ssh.fleet import Fleet
 
 
 class _MachineDisk(Disk):
-    """A disk that an agent has mounted, and unmounts when it ends."""
+    """A disk on another machine. The agent there mounts the disk, and unmounts it when the agent exits."""
 
     def __init__(self, path: Path, machine: Connection) -> None:
         self.path, self._machine, self._loop = path, machine, asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""The machines of one cluster: connects them, asks what they can do, and finds out how they see each other."""
+"""Connects to the machines of one cluster, checks their abilities, and finds the addresses they use for each other."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ class Fleet:
         await every(it.close() for it in self.of.values())
 
     async def each(self, ask: Callable[[str, Connection], Awaitable[T]]) -> dict[str, T]:
-        """Return {node: the answer of its machine}."""
+        """Call `ask(node, connection)` for all nodes concurrently, and return {node: result}."""
         return dict(zip(self.of, await every(ask(node, it) for node, it in self.of.items())))
 
     async def lacks(self, abilities: Collection[str]) -> dict[str, dict[str, str]]:
-        """Return {machine's name: {ability: why it lacks that}}."""
+        """Return the abilities that each machine lacks, as {machine name: {ability: reason}}."""
 
         async def ask(_: str, machine: Connection) -> dict[str, str]:
             whys = await every(machine.ask("lacks", timeout_s=60, ability=it) for it in abilities)
@@ -108,7 +108,7 @@ class Fleet:
                 )
 
     def addresses(self, node: str) -> dict[str, list[str]]:
-        """Return {other node, or CLIENTS: all source addresses that its packets may have when they arrive at `node`}.
+        """Return {sender: the source addresses that `node` may see on its packets}. A sender is a node or CLIENTS.
 
         Interface addresses that several machines have, such as the address of Docker's bridge, are left out.
         """
@@ -124,7 +124,7 @@ class Fleet:
         return {CLIENTS: []} | {peer: [*dict.fromkeys(filter(None, found))] for peer, found in known.items()}
 
     def confusion(self) -> str:
-        """Return why some machine cannot tell two senders apart; "" if all can."""
+        """Return an error message if some machine sees two senders at the same source address, or else ""."""
         names = {CLIENTS: "the harness"} | {node: it.name for node, it in self.of.items()}
         for node in self.of:
             senders: dict[str, str] = {}

@@ -1,6 +1,6 @@
-"""The first process on a machine. It holds the machine, runs the agent, and cleans up however the agent ends.
+"""The first process on a remote machine. It locks the machine, runs the agent, and always cleans up after the agent.
 
-Its arguments: the cluster's token, the folder for files, and PATH and SSH_CONNECTION of the login.
+Its arguments are the cluster's token, the folder for files, and the SSH session's PATH and SSH_CONNECTION.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def hold(name: str, within_s: float, otherwise: str) -> socket.socket:
 
 
 def unpack(into: Path) -> str:
-    """Unpack our own archive, since some modules are started as files. Return the PYTHONPATH for it."""
+    """Unpack the archive that contains this code, since some modules run as scripts. Return the PYTHONPATH to use."""
     packed = Path(shutil.copyfile(sys.path[0], into / "code.zip"))
     with zipfile.ZipFile(packed) as files:
         files.extractall(into / "code", [it for it in files.namelist() if it.startswith("crosswind/")])

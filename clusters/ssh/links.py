@@ -1,4 +1,4 @@
-"""The links between machines. Each machine has a shaper, and each fault of a link is in one of them."""
+"""The links between machines. Each machine has a traffic shaper, and one shaper injects each fault on a link."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ class MachineLinks(Links):
 
 
 def _by_shaper(links: Sequence[Pair], fault: str) -> dict[str, list[Pair]]:
-    """Return {node: the links on which its shaper injects a fault}. The harness' machine has no shaper."""
+    """Group the links by the node whose shaper must inject `fault`. The harness' machine has no shaper."""
     shares: dict[str, list[Pair]] = {}
     for a, b in links:
         at_sender = b == CLIENTS or (fault in AT_SENDER and a != CLIENTS)

@@ -1,4 +1,4 @@
-"""The names of machines, as `--ssh` gives them."""
+"""Parses the machine names in the `--ssh` option."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from crosswind.clusters.errors import ClusterError
 class Machine(NamedTuple):
     """A machine that the user has named.
 
-    name:    the name by which `ssh` knows it
-    address: where clients and other machines dial it; "": the address at which SSH arrives
+    name:    the name to pass to `ssh`
+    address: the address to which clients and other machines connect. If "", the SSH server's address is used
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""Lets the clients, which run at the harness, resolve the names of nodes."""
+"""Makes node names resolvable for the clients, which run on the harness' machine."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ def own_mounts() -> bool:
 
 @contextlib.contextmanager
 def resolving(addresses: Mapping[str, str], file: Path | None) -> Iterator[None]:
-    """Let Python resolve these names within the block.
+    """Make Python resolve these host names within a `with` block.
 
-    file: after `own_mounts`, a new file that takes the place of /etc/hosts, so that drivers in C know them too
+    file: a new file to mount over /etc/hosts, so that drivers in C resolve the names too. Call `own_mounts` first
     """
 
     def knowing(resolve: Callable[..., Any]) -> Callable[..., Any]:

@@ -42,7 +42,7 @@ class Shipping:
     ) -> tuple[list[str], dict[str, str]]:
         """Send the files that a command needs to the machine, and return (argv, env) with the machine's paths.
 
-        These are the new files in `outbox`, the node's local directory, and the files that the command names.
+        The files sent are those that the command refers to, and the new files in `outbox` (the node's local directory).
         """
         env = _without_ours(env)
         folders = [
@@ -135,7 +135,7 @@ def _without_ours(env: Mapping[str, str]) -> dict[str, str]:
 
 
 def _modules(folder: Path) -> Iterator[Path]:
-    """Yield the Python files that a script in this folder can import from there."""
+    """Yield the Python files in `folder` and its subpackages, which a script in `folder` can import."""
     yield from (file for file in folder.glob("*.py") if file.is_file())
     for marker in folder.glob("*/__init__.py"):
         if not marker.parent.is_symlink():
@@ -143,7 +143,7 @@ def _modules(folder: Path) -> Iterator[Path]:
 
 
 def _package(name: str) -> dict[Path, Path]:
-    """Return {relative path: file} of the Python files of an installed package; {} if it is none."""
+    """Return {relative path: file} for the Python files of an installed package, or {} if there is no such package."""
     spec = find_spec(name)
     if spec is None or not (spec.origin or "").endswith(".py"):
         return {}

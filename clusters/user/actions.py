@@ -16,7 +16,10 @@ EXAMPLE = 'maintenance = ("compact",)'
 
 
 def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
-    """Return {name: (method, the arguments that it takes)} of a class or an object. Raises ClusterError."""
+    """Return {name: (method, argument names)} for the maintenance actions of a system. Raises ClusterError.
+
+    system: a class or an instance
+    """
     system = Description.of(system)
     if not system.has_actions:
         raise ClusterError(

@@ -1,8 +1,7 @@
-"""Random numbers by counter: each depends only on the seed, the consumer, and the number of its earlier
-draws.
+"""Counter-based random numbers.
 
-Removing a fault from a schedule therefore does not change the numbers that others draw, as it would with
-one sequential stream.
+Each number depends only on the seed, the consumer, and how many numbers that consumer has drawn before. So removing a
+fault from a schedule does not change the numbers of other consumers, as it would with a single shared generator.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ def key(seed: int, *who: object) -> int:
 
 
 def bits(of: int, count: int) -> int:
-    """Return the count-th 64 random bits of a key, by SplitMix64 (Steele, Lea and Flood, 2014)."""
+    """Return the 64 random bits at position `count` for the key `of`. Uses SplitMix64 (Steele, Lea and Flood, 2014)."""
     x = (of + count * _GAMMA) & _MASK
     x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
     x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _MASK
@@ -29,7 +28,7 @@ def bits(of: int, count: int) -> int:
 
 
 class Draws:
-    """One consumer's draws, in order."""
+    """The sequence of random numbers of one consumer."""
 
     __slots__ = ("_count", "_key")
 
@@ -43,14 +42,14 @@ class Draws:
         return bits(self._key, self._count)
 
     def below(self, limit: int) -> int:
-        """Draw a whole number from 0 up to but not `limit`."""
+        """Return a random integer N such that 0 <= N < limit."""
         return self.bits() % limit
 
     def unit(self) -> float:
-        """Draw a number from 0 up to but not 1."""
+        """Return a random float X such that 0 <= X < 1."""
         return (self.bits() >> 11) / (1 << 53)
 
     def between(self, low: int, high: int) -> int:
-        """Draw a whole number, both ends included."""
+        """Return a random integer N such that low <= N <= high."""
         self._count += 1
         return low + bits(self._key, self._count) % (high - low + 1)

@@ -36,16 +36,17 @@ SLACK_NS = 300 * MS
 
 @dataclass(slots=True)
 class _Follower:
-    """Remembers what a leader did for one follower in its term. Times are of the leader's own clock.
+    """A leader's traffic with one follower during one term. Times are measured on the leader's clock.
 
-    sent_ns:      when the last message left
-    fed_ns:       when the last entries or snapshot left
-    answered_ns:  when the last answer arrived, and `since_ns` the first one without a break of a second
+    sent_ns:      when the last message was sent
+    fed_ns:       when entries or a snapshot were last sent
+    answered_ns:  when the last answer arrived
+    since_ns:     the time since which the follower has answered without a gap of one second
     acknowledged: the last entry that the follower has acknowledged
-    sent:         the last entry that was sent, since the follower refused one
-    unanswered:   how many messages with entries left since its last answer
-    snapshots:    (time, last entry) of the latest snapshots
-    installs:     the last entry of the first snapshot that was sent since it lacks entries; 0: it lacks none
+    sent:         the last entry sent to the follower; reset to 0 when the follower refuses entries
+    unanswered:   the number of messages with entries that were sent since the last answer
+    snapshots:    (time, last entry) for each recent snapshot
+    installs:     the last entry of the first snapshot sent since the follower fell behind; 0 if it is not behind
     """
 
     sent_ns: int

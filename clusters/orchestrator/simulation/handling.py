@@ -1,4 +1,4 @@
-"""Checks of each message that a simulated node handles or sends: what it may change, and what it promises."""
+"""Checks the state changes and the promises in each message that a simulated node handles or sends."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ class _Tenure:
 
     boot, term:   the boot and the term in which the node leads
     acknowledged: {follower: the last entry that it has acknowledged}
-    matches:      {follower: the last entry that the leader believes it has}
+    matches:      {follower: the leader's match index for it}
     confirmed:    {follower: the newest read round that it has confirmed}
-    rounds:       [(the time when the first message of a read round left, the round)]
+    rounds:       (send time of the first message, round number) for each read round
     """
 
     boot: int
@@ -107,7 +107,7 @@ class Handling:
             self._check_match(self._tenure_of(term), src, core.progress[src].match_index)
 
     def sends(self, to: str, message: Message) -> None:
-        """Check the read round or the pre-vote in a message that leaves the node."""
+        """Check the read round number or the pre-vote in an outgoing message."""
         if isinstance(message, AppendEntries):
             core = self._core
             if core is None or core.state is not State.LEADER or core.current_term != message.term:
@@ -178,7 +178,7 @@ class Handling:
 
 
 def _state(core: RaftNode, src: str) -> tuple[object, ...]:
-    """Return everything that a message of an earlier term must not change."""
+    """Return the parts of the node's state that must not change when a message from an earlier term arrives."""
     log, leads = core.log, core.state is State.LEADER
     return (
         *(core.state, core.current_term, core.voted_for, core.commit_index, log.last_index, log.last_term),

@@ -1,5 +1,7 @@
-"""Faults that only the simulator supports: crashes at a message, disk faults and wrong clocks. It also
-reports the exact moment of an election."""
+"""Faults that only the simulator supports: crashes triggered by a message, disk faults and clock skew.
+
+This module also reports the exact time at which a node wins an election.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +69,7 @@ class Harms:
         raise NotImplementedError
 
     async def _within(self, most_s: float, is_so: Callable[[], bool]) -> None:
-        """Wait until the condition holds, or time is up."""
+        """Wait until `is_so()` returns True, but at most `most_s` seconds."""
         until_ns = self.loop.now_ns + int(most_s * 1e9)
         while not is_so() and self.loop.now_ns < until_ns:
             await asyncio.sleep(POLL_S)
@@ -102,14 +104,14 @@ class Harms:
     # Messages held by type.
 
     async def hold(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
-        """Hold back messages of these types (node.KINDS), and no others. Return facts like those of `cut`."""
+        """Hold back only the messages of these types (node.KINDS). The result has the same format as that of `cut`."""
         self._changed()
         self.network.hold(links, kinds)
         self._harmed()
         return self.network.bytes(links)
 
     async def release(self, links: Sequence[Pair], kinds: Sequence[str]) -> Facts:
-        """Deliver the held messages. Return facts like those of `mend`."""
+        """Deliver the held messages. The result has the same format as that of `mend`."""
         facts = self.network.bytes(links)
         self.network.release(links, kinds)
         self._changed()
@@ -166,7 +168,7 @@ class Harms:
         self.loop.at(self.loop.now_ns + int(trigger.down_ms * MS), self._rise, node.name)
 
     def _rise(self, name: str) -> None:
-        """Restart a node that a trigger has killed. If another fault has ended it too, that fault restarts it."""
+        """Restart a node that a trigger has killed, unless another fault has also killed it and will restart it."""
         self._struck.discard(name)
         if name not in self._asked_to_end:
             self._come_up(name)
@@ -174,7 +176,7 @@ class Harms:
     # Disks.
 
     async def slow_disk(self, node: str, times: float) -> Facts:
-        """Make syncs take `times` as long."""
+        """Multiply the duration of the node's disk syncs by `times`."""
         self._changed()
         disk = self._nodes[node].disk
         disk.slow, disk.slow_syncs = times, 0
@@ -192,7 +194,7 @@ class Harms:
         return {node: {"pid": pid, "gone": not self._nodes[node].listens}}
 
     async def mend_disk(self, node: str) -> Facts:
-        """End all disk faults. Facts: the number of slow syncs."""
+        """End all disk faults of a node, and return the number of slow syncs as {node: {"slow_syncs": count}}."""
         disk = self._nodes[node].disk
         disk.slow, disk.fails = 1.0, False
         self._changed()
@@ -216,7 +218,7 @@ class Harms:
         return {node: {"frame": frame}}
 
     def recovered(self, name: str) -> None:
-        """Check a node that has just read its files back."""
+        """Report a violation if a node has started although a bit of its log or snapshot was flipped."""
         if self.watching is not None and name in self._flipped:
             said = "started although a bit of its log or snapshot was flipped"
             self.watching.object("corrupt-log", said, self.loop.now_ns, name)
@@ -224,14 +226,14 @@ class Harms:
     # Clocks.
 
     async def skew(self, node: str, share: float) -> Facts:
-        """Make a node's monotonic clock run faster by this share, or slower if it is negative. Time never goes back."""
+        """Multiply the rate of a node's monotonic clock by 1 + `share`. The clock never jumps backwards."""
         of = self._nodes[node]
         of.skew(share)
         self._skewed[node] = self.loop.now_ns, of.local_ns()
         return {node: {"share": share}}
 
     async def unskew(self, node: str) -> Facts:
-        """End the skew. Facts: how long it lasted, and how much time the clock gained meanwhile."""
+        """End a node's clock skew. Return how long the skew lasted, and how much time the clock gained."""
         of = self._nodes[node]
         since_ns, local_ns = self._skewed.pop(node)
         true_ns, went_ns = self.loop.now_ns - since_ns, of.local_ns() - local_ns
@@ -241,7 +243,7 @@ class Harms:
 
 
 def _in_earnest(message: Message) -> bool:
-    """Return whether a message is not about a pre-vote, and does not refuse a vote."""
+    """Return False for pre-vote messages and refused votes, and True for all other messages."""
     if isinstance(message, RequestVoteReply):
         return message.vote_granted and not message.pre_vote
     return not (isinstance(message, RequestVote) and message.pre_vote)

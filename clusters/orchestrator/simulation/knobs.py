@@ -1,4 +1,4 @@
-"""Tuning of a simulated cluster: like the real clusters, or drawn from the seed."""
+"""The settings (knobs) of a simulated cluster. They match the real clusters, or are chosen at random from the seed."""
 
 from __future__ import annotations
 
@@ -43,28 +43,28 @@ BOUNDS = {
 
 
 class KnobError(ValueError):
-    """Knobs that are not valid. The message is one line."""
+    """Raised for invalid simulator settings. The message is one line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Knobs:
-    """The tuning of a simulated cluster.
+    """The settings of a simulated cluster.
 
-    max_batch:       the most entries in one message
+    max_batch:       the maximum number of entries in one message
     election_ms:     the range of election timeouts
-    sync_ms:         the duration of a sync: from half of it to twice as long, and sometimes ten times as long
-    drift:           by which share each node's clock runs faster; empty: clocks are correct
-    jitter_ms:       the largest random delay of a message, added to the link's own
-    sync_samples_ms, lag_samples_ms, link_samples_ms: measurements to draw from instead: of syncs, of late
-                     timers, and of delays that links add
-    keys:            how many lists or registers clients use at a time; 0: as many as usual
-    snapshot_entries: a node takes a snapshot after so many applied entries
-    max_batch_bytes: the most bytes of commands in one message with several entries
+    sync_ms:         the typical duration of a sync. A sync takes 0.5 to 2 times as long, and sometimes 10 times
+    drift:           for each node, the fraction by which its clock runs fast; empty if all clocks are correct
+    jitter_ms:       the maximum random delay of a message, added to the link's base delay
+    sync_samples_ms, lag_samples_ms, link_samples_ms: measured sync times, timer delays and extra link delays.
+                     If given, the simulator picks its random values from these samples
+    keys:            how many lists or registers clients use at a time; 0 for the default
+    snapshot_entries: the number of applied entries after which a node takes a snapshot
+    max_batch_bytes: the maximum size of the commands in a message that has several entries
     max_inflight:    how many messages with entries a follower may leave unanswered
     tick_ms:         how often the leader tells the state machine that time has passed
-    shell:           run the real asyncio shell and the real log around the replicas, not simulated ones
-    shares_silence:  leaders report the workers' silence through the log. Off for a run that was saved without this
-                     knob, so that it replays step by step
+    shell:           whether the replicas use the real asyncio code and the real log instead of simulated ones
+    shares_silence:  whether leaders write to the log that workers are silent. It is off for a run that was saved
+                     without this setting, so that the run replays exactly
     """
 
     max_batch: int = 64
@@ -148,7 +148,7 @@ def _is_like(value: Any, default: Any) -> bool:
 class Tuning:
     """The extra settings of a simulated run.
 
-    inside: whether the nodes are checked at every step, and not only through what their clients see
+    inside: whether to check the nodes' internal state at every step, in addition to what their clients see
     """
 
     knobs: Knobs

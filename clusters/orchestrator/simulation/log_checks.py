@@ -1,4 +1,4 @@
-"""Checks of what a simulated node says of its log: to the leader, to voters, and to itself."""
+"""Checks that a simulated node describes its log correctly in replies, in vote requests and in its own state."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class Claims:
                 return
 
     def timer_fired(self) -> None:
-        """Note the log's end after a timer: the node may have begun an election."""
+        """Record the last log entry if the timer that has just fired made the node start an election."""
         self._look_at_core()
 
     def sends(self, to: str, message: Message) -> None:
@@ -151,10 +151,10 @@ class Claims:
 
 
 def _hint(log: Log, previous: int) -> Hint:
-    """Return the conflict hint that a refusal should carry: (term, index).
+    """Return the conflict hint (term, index) that a follower should send when it refuses entries.
 
-    The term is that of entry `previous`, or 0 if the log lacks it. The index is the log's first entry of that term,
-    or the one after its end.
+    `term` is the term of the entry at index `previous`, or 0 if the log has no such entry. `index` is the index of the
+    first entry with that term, or the last index plus 1 if there is none.
     """
     term = log.term_at(previous) or 0
     same = (index for index in range(log.base_index + 1, log.last_index + 1) if log.term_at(index) == term)

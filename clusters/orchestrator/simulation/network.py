@@ -53,12 +53,12 @@ class Packets:
 
 @dataclass(slots=True)
 class Link:
-    """One direction between two sites.
+    """A one-way link between two sites.
 
-    cut:       the number of faults that cut it
-    stalls_ns: the time from which it is silent, because packets in the other direction are cut
-    harms:     {disturbance: its active shares, of 65,536}
-    since:     {disturbance: the counts when it was last set}
+    cut:       the number of active faults that cut the link
+    stalls_ns: the time at which the link stops delivering, because the opposite direction drops packets
+    harms:     {kind of packet fault: the probability of each active fault of that kind, in units of 1/65,536}
+    since:     {kind of packet fault: the packet counters when such a fault last began}
     """
 
     key: int
@@ -163,7 +163,7 @@ class Network:
             del link.held[0]
 
     def _let_go(self, link: Link) -> None:
-        """Deliver a link's held messages late, or drop them as a reset would. The choice is random."""
+        """Choose at random whether to deliver a link's held messages late, or to drop them like a connection reset."""
         held, link.held = link.held, []
         link.number += 1
         drawn = bits(link.key, link.number)
@@ -244,8 +244,7 @@ class Network:
     # Counters and state.
 
     def is_good(self, src: str, dst: str, noise: float) -> bool:
-        """Return whether messages pass in time, except for a share of at most `noise` that is lost or
-        reordered."""
+        """Return whether a link delivers messages on time, and loses or reorders at most the fraction `noise`."""
         link = self._links.get((src, dst))
         if link is None:
             return True
@@ -274,7 +273,7 @@ class Network:
         return said
 
     def bytes(self, links: Sequence[Pair]) -> Facts:
-        """Return the facts of CanCut.cut, for each link and its reverse."""
+        """Return the traffic counters of each link and its reverse, in the result format of CanCut.cut."""
         both = dict.fromkeys(way for a, b in links for way in ((a, b), (b, a)))
         return {f"{a}->{b}": self._bytes(self.link(a, b)) for a, b in both}
 
@@ -284,7 +283,7 @@ class Network:
         return link.traffic.held_bytes + (self._pings_bytes(link) if self._is_silent(link) else 0)
 
     def packets(self, links: Sequence[Pair], harm: str) -> Facts:
-        """Return the facts of CanShape.shape, counted since the disturbance was last set."""
+        """Return each link's packet counts since the fault `harm` last began, in the format of CanShape.shape."""
         return {f"{a}->{b}": _counted(self.link(a, b), harm) for a, b in links}
 
     def round_trip_ms(self, a: str, b: str) -> float:
@@ -320,5 +319,5 @@ def _counted(link: Link, harm: str) -> dict[str, int]:
 
 
 def _falls(shares: list[float] | None, drawn: int) -> bool:
-    """Return whether a fault hits a message: whether 16 random bits are below the largest of the active shares."""
+    """Return whether a fault hits a message. It does if the low 16 bits of `drawn` are less than max(shares)."""
     return shares is not None and len(shares) > 0 and (drawn & _MASK16) < max(shares)

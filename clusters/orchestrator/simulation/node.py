@@ -56,7 +56,7 @@ BOOT_NS = (20 * MS, 120 * MS)
 
 
 class World(Protocol):
-    """What a node needs from its cluster. trace: adds a step to the run's hash."""
+    """The interface through which a node uses its cluster. `trace` adds a step to the run's hash."""
 
     loop: VirtualLoop
     network: Network
@@ -76,7 +76,7 @@ class World(Protocol):
 
 
 class SimNode:
-    """A node. events: the event log of each boot, if the cluster keeps them."""
+    """A simulated node. `events` holds the event log of each boot, if the cluster keeps event logs."""
 
     def __init__(self, world: World, name: str, number: int, seed: int, knobs: Knobs) -> None:
         self.world = world
@@ -122,7 +122,7 @@ class SimNode:
         return self._rated_local_ns + int((self.loop.now_ns - self._rated_ns) * self._rate)
 
     def skew(self, share: float) -> None:
-        """Make the node's clock run faster than usual by this share, or slower if the share is negative."""
+        """Set the rate of the node's clock to its usual rate times 1 + `share`."""
         self._rated_local_ns, self._rated_ns = self.local_ns(), self.loop.now_ns
         self._rate = self.usual_rate * (1.0 + share)
         if self.replica is not None:
@@ -182,7 +182,7 @@ class SimNode:
         self._host(self.replica)
 
     def _host(self, replica: Replica) -> None:
-        """Create the request handler and reset the timer of a new replica, and then flush the replica once."""
+        """Set up a new replica: create its request handler, reset the timer, and flush the replica once."""
         self._handler = self._make_handler(replica)
         self._timer_ns = self._armed_ns = NEVER
         self.do(_nothing)
@@ -373,7 +373,7 @@ class SimNode:
             self.checks.timer_fired()
 
     def do(self, hand_over: Callable[..., Any], *what: Any) -> None:
-        """Give the replica one input and flush it."""
+        """Pass one input to the replica by calling `hand_over`, and then flush the replica."""
         replica = self.replica
         assert replica is not None
         now_ns = self.local_ns()
@@ -457,7 +457,7 @@ class SimNode:
             self.checks.flushed()
 
     def status(self) -> dict[str, Any] | None:
-        """Return the answer to Status as Observer.status does, or None if the node does not answer."""
+        """Return the node's status in the format of Observer.status, or None if the node is down or paused."""
         if self.replica is None or self.paused:
             return None
         status = self.replica.status()
@@ -474,7 +474,7 @@ class SimNode:
 
 
 def _nothing(now_ns: int) -> None:
-    """Do nothing. This is a node's first input, which only causes a flush."""
+    """Do nothing. A new node gets this function as its first input, only to trigger a flush."""
 
 
 def ledger_term(node: SimNode, index: int) -> int | None:

@@ -106,10 +106,10 @@ class Probes:
         self._content_ns = max(self._content_ns or 0, given_ns)
 
     def refuses(self, term: int, candidate: str) -> None:
-        """Check that the node had a reason to refuse a vote, when the refusal leaves the node.
+        """Check that the node had a reason for the vote refusal that it is sending.
 
-        The refusal may answer an older request. But if the node was obliged to grant that request, it must have voted
-        by now.
+        The refusal may be the reply to an older request. Even so, if the node had to grant a request from this
+        candidate, it must have voted by now.
         """
         core = self._node.replica.node if self._node.replica is not None else None
         last = self._owes.get((candidate, term, self._node.boot))
@@ -128,7 +128,7 @@ class Probes:
         self._resumed_ns = self._node.loop.now_ns
 
     def changed_role(self, role: str) -> None:
-        """Note a new role. If the node has become the leader, check its log and schedule a read from it."""
+        """Handle a change of role. If the node is now the leader, check its log and schedule a test read."""
         self._complained = False
         core = self._node.replica.node if self._node.replica is not None else None
         if role != "leader" or core is None:
@@ -181,7 +181,7 @@ class Probes:
             self._watching.object("needless-election", message, node.loop.now_ns, node.name)
 
     def _check_reason(self, term: int) -> None:
-        """Check a leader that stepped down within its own term."""
+        """Check that a leader which stepped down without a term change had really lost contact with the majority."""
         node, now_ns = self._node, self._node.loop.now_ns
         # Half of what it must allow them: its own clock may go faster.
         answered = [at for at in self._answered_ns.values() if now_ns - at < self._election_max_ns // 2]
@@ -221,4 +221,4 @@ class Probes:
 
 
 def _nothing(machine: StateMachine, applied_index: int) -> None:
-    """Do nothing. This is the query of a read whose index is all that matters."""
+    """Do nothing. Test reads use this function as their query, because they need only the read index."""

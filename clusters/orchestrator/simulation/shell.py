@@ -1,6 +1,6 @@
-"""A simulated node with the real asyncio code around its replica: driver, services and log.
+"""A simulated node that runs the real asyncio code around its replica: the driver, the services and the log.
 
-It tests the code that SimNode replaces. It is slower, so only a share of the seeds uses it.
+This tests the code that SimNode only simulates. Such a node is slower, so only some of the seeds use it.
 """
 
 from __future__ import annotations
@@ -97,13 +97,15 @@ class ShellNode(SimNode):
             self.loop.at(self.loop.now_ns, self._process.go_on)
 
     def loop_ns(self, local_ns: int) -> int:
-        """Return when a timer for this time of the node's clock fires, on the loop's clock."""
+        """Return the loop time at which a timer fires if it is set for `local_ns` on the node's clock."""
         return self._loop_ns(local_ns) + self._late_ns()
 
 
 class ProcessLoop:
-    """The event loop of one simulated process, on top of the virtual loop.
-    It stops while the process is paused, ends with it, and its timers use the process's own clock."""
+    """The event loop of one simulated process, built on the virtual loop.
+
+    The loop stops while the process is paused, and ends when the process ends. Its timers use the process's clock.
+    """
 
     def __init__(self, loop: VirtualLoop, node: ShellNode) -> None:
         self._loop = loop

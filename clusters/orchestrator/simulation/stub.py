@@ -21,7 +21,7 @@ REQUEST_BYTES = 200
 
 
 class SimStub:
-    """The calls from one site to one node, as with a gRPC stub: `await stub.Append(request, timeout=1.0)`."""
+    """A simulated gRPC stub for calls from one site to one node: `await stub.Append(request, timeout=1.0)`."""
 
     def __init__(self, network: Network, site: str, node: SimNode) -> None:
         self._network = network
@@ -67,7 +67,7 @@ class SimStub:
 
 
 class SimConversation(Conversation):
-    """The client's real Conversation, over simulated calls."""
+    """The real client class Conversation, adapted to send its calls through the simulated network."""
 
     def __init__(self, stub: SimStub, node: SimNode) -> None:
         super().__init__(node.name, partial(grpc.aio.insecure_channel, node.name), lambda channel: stub)
@@ -84,7 +84,7 @@ class SimConversation(Conversation):
 
 
 class SimRegistry(Registry):
-    """A worker's real registry client, over simulated calls."""
+    """A worker's real registry client, adapted to send its calls through the simulated network."""
 
     def __init__(self, stubs: Mapping[str, SimStub]) -> None:
         by_id = {node: node for node in stubs}

@@ -1,4 +1,4 @@
-"""Notes what the real log code syncs, so that a missing fsync is found without a power failure."""
+"""Records the syncs of the real log code, to detect a missing fsync without simulating a power failure."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class Syncs:
             os.fsync, os.fdatasync, os.rename, os.write = before
 
     def missing(self, path: Path) -> str:
-        """Describe what a power failure could lose of this file; return "" if it is fully durable."""
+        """Return the reason why a file might not survive a power failure, or "" if the file is fully durable."""
         if path.name in self._hasty:
             return self._hasty.pop(path.name)
         if unsynced_bytes := self._unsynced_bytes(path):

@@ -1,4 +1,4 @@
-"""A simulated disk with the real write-ahead log: its code and its files, but not its thread."""
+"""A simulated disk that uses the code and files of the real write-ahead log, but runs without the log's thread."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ class WalDisk(SimDisk):
         return replay(self._path, self.data(), self._cluster, self.node).recovered
 
     def _let_go(self) -> None:
-        """Close the log without writing its queue, as when the process ends."""
+        """Close the log without writing the queued records, as happens when the process dies."""
         self._forget()
         if self._wal is not None:
             self._wal.close()
@@ -153,7 +153,7 @@ class WalDisk(SimDisk):
             self._object(missing)
 
     def _check_loss(self) -> None:
-        """Check that the node would refuse a log without its last frame, which was synced."""
+        """Check that the node would refuse to start if the last synced frame were missing from its log."""
         data = self.data() if self.exists else b""
         if len(data) != self.promised_bytes() or data.count(b"\n") < 2:
             return
@@ -164,7 +164,7 @@ class WalDisk(SimDisk):
         self._object("would start without the last records that it synced")
 
     def _check_rewrite(self, records: list[Record]) -> None:
-        """Check that a rewritten log has the state and the last entry of `records`, which begin with a Rewrite."""
+        """Check that the rewritten log has the same state and last index as `records`, which begin with a Rewrite."""
         right = Recovered()
         for record in records:
             restore(right, record)

@@ -55,7 +55,7 @@ class Watching(Protocol):
 
 
 class Watched(Protocol):
-    """A node as its checks see it (node.SimNode). `nodes` are all nodes of its cluster."""
+    """The interface through which checks access a node (node.SimNode). `nodes` names all nodes of the cluster."""
 
     name: str
     nodes: tuple[str, ...]

@@ -1,8 +1,8 @@
-"""AMQP 0-9-1 with RabbitMQ's extensions. pamqp reads the methods.
+"""A parser for AMQP 0-9-1 with RabbitMQ's extensions. It uses pamqp to decode the methods.
 
-A message consists of a method, a header and a body, each in frames. A message gets its label when its last frame is
-complete. A publish that will be confirmed gets its label as soon as its method has arrived, because it can no longer be
-refused after the method has been forwarded.
+A message consists of a method, a header and a body, each sent in frames. A message is normally labelled when its last
+frame is complete. But a publish that the server will confirm is labelled as soon as its method arrives, because a fault
+cannot refuse the publish once the method has been forwarded.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class _Channel:
     def waiting_for(self, kind: str) -> tuple[int, list[str], str] | None:
         """Return the oldest pending request that expects a reply of this kind, or None.
 
-        Replies can arrive out of order, because RabbitMQ's queues send some of them, and other replies overtake these.
+        Replies can arrive out of order, because a reply from one of RabbitMQ's queues can be overtaken by a later one.
         """
         return next((asked for asked in islice(self.asked, _MOST_OVERTAKEN) if kind in asked[1]), None)
 
@@ -147,7 +147,7 @@ class Amqp(Parser):
                 self._push(stream.exchange, channel, method)
 
     def _message(self, stream: Stream) -> Parsing[tuple[_Channel, Any]]:
-        """Read frames until a method is complete, with its content. The frames of channels may alternate."""
+        """Read frames until one method and its content are complete. Channels may interleave their frames."""
         while True:
             exchange = yield from stream.begin("amqp")
             header = yield from stream.read(7)
@@ -268,7 +268,7 @@ class Amqp(Parser):
 
 
 def _note_subject(channel: _Channel, method: Any) -> str:
-    """Return the queue or the exchange of a request, and remember it for the methods that refer to it."""
+    """Return the name of the queue or AMQP exchange that a request targets, and store it for later methods."""
     kind, fields = method.name, _fields(method)
     if kind == "Basic.Publish":
         return _destination(method)
@@ -309,7 +309,7 @@ def _left(content: _Content, kind: int, payload: bytes, size: int) -> int:
 
 
 def _method(payload: bytes) -> Any:
-    """Return pamqp's object for a method, without its tables: no name needs them, and they may hold secrets."""
+    """Decode a method into a pamqp object. Field tables are skipped: they are not needed, and may hold secrets."""
     from pamqp import commands, decode
 
     kind: Any = commands.INDEX_MAPPING.get(int.from_bytes(payload[:4]))
@@ -358,7 +358,7 @@ def _masked(name: str) -> str:
 
 
 def _each_confirm(channel: _Channel, tags: list[int], publishes: list[Exchange]) -> bytes:
-    """Return a nack for each refused publish, and an ack for each other."""
+    """Return the encoded confirms: a nack for each refused publish, and an ack for every other publish."""
     from pamqp import commands, frame
 
     return b"".join(

@@ -11,9 +11,9 @@ from crosswind.clusters.proxies.exchanges.exchange import Piece
 class Replace:
     """A transient error that replaces the reply. When used as `Exchange.refusal`, it also replaces the request.
 
-    reply:   what the caller gets. None: the server's own reply to `request`
-    request: what the server gets instead of a refused request, such as a ROLLBACK. It must cause one reply.
-             None: the server gets nothing more, and `reply` must make the caller close the connection
+    reply:   the bytes sent to the caller. If None, the caller gets the server's own reply to `request`
+    request: the bytes sent to the server instead of the refused request, such as a ROLLBACK. They must cause one reply.
+             If None, nothing more is sent to the server, and `reply` must make the caller close the connection
     """
 
     name: str

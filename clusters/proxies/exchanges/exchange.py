@@ -78,7 +78,7 @@ class Exchange:
         return f"{self.title} -> {'error' if self.refused else self.outcome}"
 
     def check(self) -> None:
-        """Raise TypeError or AttributeError if a parser has set a field that the log could not hold."""
+        """Raise TypeError or AttributeError if a parser has set a field to a value that cannot be logged."""
         flags = (self.routine, self.deferred, self.harmless, self.one_way)
         errors = (it.name for it in (self.refusal, self.failure) if it)
         texts = (self.protocol, self.problem, self.note, *errors)
@@ -86,11 +86,11 @@ class Exchange:
             raise TypeError
 
     def text(self, side: Side) -> bytes:
-        """Return the first bytes of a side."""
+        """Return the first bytes of the request or of the reply, depending on `side`."""
         return self.request if side == "request" else self.reply
 
     def remember(self, side: Side, data: bytes) -> None:
-        """Keep the first bytes of a side."""
+        """Append `data` to the stored request or reply, depending on `side`. At most TEXT_BYTES are stored."""
         if side == "request":
             self.request += data[: TEXT_BYTES - len(self.request)]
         else:
@@ -99,7 +99,7 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True)
 class Piece:
-    """Bytes of one side of one exchange. The piece that completes a message always has a label."""
+    """A part of one request or one reply. The last piece of a message always has a label."""
 
     data: bytes = field(repr=False)
     side: Side
@@ -115,7 +115,7 @@ class Piece:
     turn: Piece | None = field(default=None, repr=False)
 
     def matches(self, at: str, exact: bool = False) -> bool:
-        """Tell whether a fault aimed at this text hits the piece."""
+        """Return whether the piece matches `at`, the text with which a fault selects its target."""
         if self.label is None:
             return False
         exchange = self.exchange

@@ -1,4 +1,7 @@
-"""HTTP/1.0 and 1.1, read by h11. A message has its label with its headers; a POST of JSON, with its body."""
+"""A parser for HTTP/1.0 and 1.1, based on h11.
+
+A message is labelled when its headers have arrived. A POST with a JSON body is labelled when the body has arrived.
+"""
 
 from __future__ import annotations
 
@@ -99,7 +102,7 @@ class Http(Parser):
                     stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, method == b"HEAD")
 
         def name_notice(event: object) -> None:
-            """Name an error, such as 408, with which a server closes a connection that has no request."""
+            """Name an unrequested error response, such as 408, that a server sends before it closes the connection."""
             if isinstance(event, h11.Response):
                 if event.status_code < 400:
                     raise Unreadable

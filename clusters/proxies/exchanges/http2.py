@@ -1,10 +1,10 @@
-"""HTTP/2 (RFC 9113) and gRPC. hyperframe reads the frames, and hpack the headers.
+"""A parser for HTTP/2 (RFC 9113) and gRPC. It decodes frames with hyperframe, and headers with hpack.
 
-A request and a reply have their labels with their first headers: once a gRPC client has those of the reply,
-it no longer retries. The frames that manage the connection have no names.
+A request or reply is labelled when its first headers arrive, because a gRPC client no longer retries once it has
+received the reply's first headers. Frames that only manage the connection get no name.
 
-An error after those headers is named `end of PATH -> STATUS`. No error is injected while a frame is half sent in
-the other direction.
+An error that follows those headers is named `end of PATH -> STATUS`. No error is injected while a frame in the other
+direction is only partly sent.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class _Unit:
 
 @dataclass(slots=True)
 class _Messages:
-    """Counts gRPC's messages in one direction of a stream. Each starts with a flag and its size."""
+    """Counts the gRPC messages in one direction of a stream. Each message starts with a flag and a length."""
 
     complete: int = 0
     has_ended: bool = False

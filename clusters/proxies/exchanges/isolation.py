@@ -17,7 +17,7 @@ _ASSIGNED = re.compile(rb"""(?i)transaction_isolation"?(?:\s*[=\0]|\s+TO\b)\s*['
 
 @dataclass(frozen=True, slots=True)
 class Isolation:
-    """The levels of a connection, each as the first word of its name."""
+    """The current and default isolation levels of a connection. Each is stored as the first word of its name."""
 
     # The level of the open transaction, or else of the next one.
     level: str = ""
@@ -28,7 +28,7 @@ class Isolation:
 
     @classmethod
     def of_login(cls, parameters: bytes) -> Isolation:
-        """Return the levels after a login. It may set the default as a parameter, or within `options`."""
+        """Return the levels after a login. A login can set the default level in its own parameter or in `options`."""
         level = _assigned(parameters.replace(b"-", b"_"))
         return cls(level, level, level, level)
 
@@ -69,5 +69,5 @@ class Isolation:
 
 
 def _assigned(text: bytes) -> str:
-    """Return the level that a text assigns last."""
+    """Return the last isolation level that `text` sets, or "" if it sets none."""
     return b"".join(_ASSIGNED.findall(text)[-1:]).decode().upper()

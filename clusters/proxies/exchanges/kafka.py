@@ -1,10 +1,11 @@
-"""Kafka's protocol. kafka-python has the names of its APIs, and Kafka's own description of each message.
+"""A parser for Kafka's protocol. It takes the API names and Kafka's own message schemas from kafka-python.
 
-Its decoders need a whole message in memory. So this parser follows the descriptions itself, and skips the records.
+The decoders of kafka-python need a whole message in memory. So this parser applies the schemas itself, and skips the
+records.
 
-A Fetch is named after all topics that its connection has fetched. A reply is an error if one partition has failed.
-An API that kafka-python does not describe, such as ShareFetch, has the outcome `reply`. After a login with version
-0 of SaslHandshake, a connection has no names. A request with more than 128 partitions gets no injected error.
+The name of a Fetch lists all topics fetched on its connection. A reply counts as an error if any partition has failed.
+If kafka-python has no schema for an API, such as ShareFetch, the outcome is `reply`. Exchanges get no names after a
+login with version 0 of SaslHandshake. No error is injected into a request with more than 128 partitions.
 """
 
 from __future__ import annotations
@@ -64,7 +65,10 @@ class _Field:
 
 @dataclass(frozen=True, slots=True)
 class _Schema:
-    """A message in one version. A flexible version has short lengths, and tagged fields at the end of each struct."""
+    """The schema of one version of a message.
+
+    A flexible version uses compact lengths, and has tagged fields at the end of each struct.
+    """
 
     fields: tuple[_Field, ...]
     is_flexible: bool
@@ -72,7 +76,7 @@ class _Schema:
 
 @dataclass(slots=True)
 class _Summary:
-    """A summary of a message of any size. partitions: {a topic's name or id: its partitions}"""
+    """A summary of a message of any size. `partitions` maps each topic's name or id to its partition numbers."""
 
     # The last value of each number.
     numbers: dict[str, int] = field(default_factory=dict)
@@ -193,7 +197,7 @@ class _Message:
         return (yield from self._stream.read(size))
 
     def body(self, schema: _Schema | None) -> Parsing[_Summary]:
-        """Read the header's tagged fields, and all that follows."""
+        """Read the header's tagged fields and the rest of the message, and return a summary."""
         if schema:
             self._is_flexible = schema.is_flexible
             yield from self._struct(())
@@ -324,7 +328,7 @@ def _fields(described: list[Any], version: int) -> tuple[_Field, ...]:
 
 
 def _covers(versions: str, version: int) -> bool:
-    """Tell whether a range, such as "3+", "0-12", "1" or "none", has this version."""
+    """Return whether `version` is in the range `versions`, which is a text such as "3+", "0-12", "1" or "none"."""
     numbers = [*map(int, re.findall(r"\d+", versions))]
     return bool(numbers) and numbers[0] <= version and (versions.endswith("+") or version <= numbers[-1])
 
@@ -337,7 +341,7 @@ def _error(
     request: _Summary,
     stand_in: bytes | None = None,
 ) -> Replace:
-    """Return the transient error whose reply has this code for each partition of the request."""
+    """Return a transient error whose reply reports the error `code` for every partition in the request."""
     tags = b"\0" * schema.is_flexible
 
     def length(number: int, size: int) -> bytes:

@@ -40,7 +40,10 @@ def key_pattern(keys: list[bytes]) -> str:
 
 
 def learn(source: bytes) -> str:
-    """Return a script's first comment, or else the commands that it calls, and remember that by its hash."""
+    """Return a script's summary, and cache it by the script's hash.
+
+    The summary is the script's first comment or, if there is none, the commands that the script calls.
+    """
     comment = _COMMENT.match(source)
     words = (
         comment[1].decode().strip(" ,-")

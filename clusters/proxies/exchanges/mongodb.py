@@ -1,9 +1,9 @@
-"""MongoDB's protocol: OP_MSG, and OP_QUERY for the first hello.
+"""A parser for MongoDB's protocol: OP_MSG, and OP_QUERY for the first hello.
 
-PyMongo's `bson` decodes only whole documents. So this parser cuts a command into fields, and decodes small ones.
+PyMongo's `bson` decodes only whole documents. So this parser splits a command into fields, and decodes the small ones.
 
-A reply is an error also if it holds a write error or a write concern error. A command that an old driver sends as
-OP_QUERY gets no injected error, and after an OP_QUERY that is no command the connection has no names.
+A reply also counts as an error if it contains a write error or a write concern error. No error is injected into a
+command that an old driver sends as OP_QUERY. After an OP_QUERY that is not a command, later exchanges get no names.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ _TRANSACTIONS: dict[bytes, _Transaction] = {}
 class _Message:
     """A request or a reply.
 
-    fields: {name: the field as BSON, or only its first bytes}. Of a document sequence, the first documents are kept
+    fields: {name: the field's BSON bytes, possibly truncated}. A document sequence keeps only its first documents
     """
 
     number: int
@@ -186,7 +186,7 @@ class MongoDB(Parser):
         )
 
     def _unavailable(self, request: _Message) -> dict[str, object]:
-        """Return a "not primary" error, or a shutdown error if a former primary would still run the command."""
+        """Return a "not primary" error, or a shutdown error if the command does not need a primary."""
         if self._is_replica_set and request.command in _WRITES:
             return _NOT_PRIMARY
         needs_primary = request.within("$readPreference", "mode") in (None, "primary")
@@ -375,7 +375,7 @@ class _Reader:
             raise Unreadable
 
     def _field(self, name: bytes, start: bytes, size: int) -> Parsing[None]:
-        """Read the rest of a field. Small fields are kept even after a large one."""
+        """Read the rest of a field and store it. A small field is stored whole even if a large field came before it."""
         kept, message = (yield from self.read(size, max(self._room, 256))), self.message
         self._room -= len(start) + len(kept)
         if len(message.fields) < _MOST_FIELDS:

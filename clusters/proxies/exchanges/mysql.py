@@ -1,11 +1,14 @@
-"""The client/server protocol of MySQL and MariaDB. No library reads both of its sides.
+"""A parser for the client/server protocol of MySQL and MariaDB. No library parses both requests and replies.
 
 A BEGIN or `SET autocommit = 1` that commits writes counts as a COMMIT.
 
-A statement gets no deadlock where that would corrupt the connection or be untrue: a prepared statement that tells
-the types of its parameters for the first time or has query attributes, one in an XA transaction, and a query that
-starts with another statement that locks no rows. A table counts as InnoDB's unless its CREATE or ALTER says
-otherwise, or a write to it began no transaction although autocommit was off.
+No deadlock is injected where it would corrupt the connection or could not really happen:
+- in a prepared statement that sends its parameter types for the first time, or has query attributes;
+- in an XA transaction;
+- in a query whose first statement locks no rows.
+
+A table is assumed to use InnoDB, with two exceptions: its CREATE or ALTER statement names another engine, or a write to
+it started no transaction although autocommit was off.
 """
 
 from __future__ import annotations
@@ -182,7 +185,7 @@ class MySQL(Parser):
         self._in_flight.add(exchange, (command, statement))
 
     def _text_of(self, query: bytes) -> bytes:
-        """Return a query's text, which follows its attributes."""
+        """Return the SQL text of a query, skipping the query attributes that precede it."""
         reader = BytesIO(query[1:])
         if self._capabilities & _QUERY_ATTRIBUTES:
             count, _ = _integer(reader), _integer(reader)
@@ -227,11 +230,11 @@ class MySQL(Parser):
             exchange.refusal = Replace("deadlock", _build(1, _DEADLOCK), rollback)
 
     def _has_row_locks(self, table: str) -> bool:
-        """Tell whether a table is one of InnoDB, the default engine. MyISAM locks whole tables, and never deadlocks."""
+        """Return whether a table uses InnoDB, the default engine. MyISAM locks whole tables, and never deadlocks."""
         return _TABLES.get(table, True) and table not in self._without_transactions
 
     def _commits_implicitly(self, statement: _Statement) -> bool:
-        """Tell whether a routine statement commits writes: a BEGIN does, and so does turning autocommit on."""
+        """Return whether a statement implicitly commits pending writes. BEGIN and `SET autocommit = 1` can do that."""
         if self._in_flight or not self._touched.startswith((*sql.WRITES, "CALL")):
             return False
         if statement.names == ["SET"]:
@@ -388,12 +391,12 @@ def _is_routine(name: str) -> bool:
 
 
 def _table(name: str) -> str:
-    """Return the table in a statement's name, without its database."""
+    """Return the table name from a statement name such as "UPDATE shop.orders", without the database prefix."""
     return re.split("[ .]", name)[-1].upper()
 
 
 def _note_engine(statement: sql.Statement) -> None:
-    """Remember whether a table that the statement creates or alters has row locks that others can wait for."""
+    """If the statement creates or alters a table, record whether that table has row locks that can block others."""
     if statement.name not in ("CREATE", "ALTER") or not (
         found := _DEFINES_TABLE.match(" ".join(statement.words))
     ):

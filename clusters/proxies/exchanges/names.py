@@ -1,4 +1,4 @@
-"""The names of queues, topics and collections, without the ids that some hold."""
+"""Masks the ids in the names of queues, topics and collections."""
 
 from __future__ import annotations
 

@@ -25,10 +25,10 @@ _ERROR = re.compile(rb'\{("type":"[\w.]*",)?"error":\{"code":')
 
 
 class Nats(Parser):
-    """A reply is the first message to the subject that a request has named for it.
+    """A parser for NATS. The reply to a request is the first message sent to the request's reply subject.
 
-    A consumer's messages always count as pushed, also if it pulls them. One pull may bring any number of them,
-    so timing would decide which one is its reply.
+    Messages for a consumer always count as pushed, even if the consumer pulls them. One pull can return any number of
+    messages, so it would depend on timing which of them counts as the reply.
     """
 
     was_turns = True
@@ -122,7 +122,10 @@ def _line(stream: Stream) -> Parsing[tuple[str, list[str]]]:
 
 
 def _message(stream: Stream, words: list[str], has_head: bool) -> Parsing[tuple[list[str], bytes, bytes]]:
-    """Read what follows a message's line. Return the words before its sizes, and the start of its headers and body."""
+    """Read the headers and body that follow a message's control line.
+
+    Return (`words` without the size fields, the first bytes of the headers, the first bytes of the body).
+    """
     count = 2 if has_head else 1
     if len(words) <= count or not all(it.isdecimal() for it in words[-count:]):
         raise Unreadable

@@ -1,7 +1,8 @@
-"""The operation of an HTTP request whose path does not tell it: AWS' JSON APIs, GraphQL and JSON-RPC.
+"""Finds the operation name of HTTP requests that do not have it in the path: AWS JSON APIs, GraphQL and JSON-RPC.
 
-Bodies are read in HTTP/1.1, up to 256 KB, and not after `Expect: 100-continue`. The proxy keeps the headers of a
-POST of JSON back until it has read the body. A chunked body is read only if the path holds `graphql` or `rpc`.
+A body is read only in HTTP/1.1, only up to 256 KB, and not after `Expect: 100-continue`. For a POST with a JSON body,
+the proxy holds back the headers until it has read the body. A chunked body is read only if the path contains `graphql`
+or `rpc`.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def in_head(target: str, headers: Mapping[bytes, bytes]) -> str:
 
 
 def may_be_in_body(target: str, headers: Mapping[bytes, bytes]) -> bool:
-    """Return whether a POST's body may name an operation, and will arrive without waiting for the server."""
+    """Return whether a POST's body may contain an operation name, and the client sends it without awaiting a reply."""
     if b"expect" in headers or not re.search(rb"(?i)json|graphql", headers.get(b"content-type", b"")):
         return False
     # A body without a length may be a stream that stays open.
@@ -40,7 +41,7 @@ def may_be_in_body(target: str, headers: Mapping[bytes, bytes]) -> bool:
 
 
 def in_body(body: bytes) -> str:
-    """Return the operations of one call or of a batch, if it is GraphQL or JSON-RPC."""
+    """Return the operation names in a GraphQL or JSON-RPC body, which is one call or a batch. Return "" otherwise."""
     if len(body) > BODY_BYTES:
         return ""
     try:

@@ -55,10 +55,10 @@ _PING, _INVALID, _DISCARD = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n", b"*
 
 @dataclass(slots=True)
 class _Loading:
-    """The LOADING error of a Redis server, for all commands that the caller has sent in one socket write.
+    """The LOADING error of a Redis server, injected for all commands that the caller has sent in one socket write.
 
-    Redis handles these commands together, so it refuses all of them or none. The commands before the one that the
-    fault hits are PINGs, or have only been queued. So it is enough to replace their replies.
+    Redis handles these commands together, so it refuses either all of them or none. Any commands that precede the
+    fault's target are PINGs or have only been queued, so it is enough to replace their replies.
     """
 
     chunk: int
@@ -256,7 +256,7 @@ def _describe_script(exchange: Exchange, words: list[bytes]) -> None:
 
 
 def _read(stream: Stream, value: _Value, depth: int = 0) -> Parsing[_Value]:
-    """Read one value into the summary."""
+    """Read one RESP value from the stream, and add it to the summary `value`."""
     kind = yield from stream.read(1)
     if kind not in b"+-:,#(_$=!*~>%|" or depth > _MOST_DEPTH:
         raise Unreadable

@@ -37,7 +37,7 @@ POSTGRES = re.compile(
 
 
 def _mysql(escape: str) -> Dialect:
-    """Return MySQL's dialect. Double quotes usually hold a value there, and comments do not nest."""
+    """Return the token pattern for MySQL, where double quotes usually enclose a literal and comments do not nest."""
     return re.compile(
         rf"""(?:\#|--(?=\s))[^\n]* | /\*.*?(?:\*/|\Z) | '(?:{escape}[^'])*+(?:'|\Z)
         | (?P<quoted>"(?:{escape}[^"])*+(?:"|\Z))
@@ -75,7 +75,11 @@ _SYNONYMS = {"END": "COMMIT", "START": "BEGIN", "ABORT": "ROLLBACK"}
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """One statement of a query. words: in capitals, without literals and comments. start: its offset in the query"""
+    """One statement of a query.
+
+    words: the statement's words in upper case, without literals and comments
+    start: the statement's offset in the query
+    """
 
     name: str
     words: tuple[str, ...] = ()
@@ -113,7 +117,7 @@ def statement_names(text: bytes, dialect: Dialect = POSTGRES) -> list[str]:
 
 
 def may_deadlock(names: list[str], text: bytes) -> bool:
-    """Tell whether one of the named statements of a query waits for rows, so that a deadlock may abort it."""
+    """Return whether a deadlock may abort the query, because a statement listed in `names` waits for row locks."""
     return any(it.name in names and it.waits_for_rows for it in statements(text))
 
 
@@ -124,7 +128,7 @@ def calls_own_function(request: bytes) -> bool:
 
 
 def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:
-    """Tell whether the statements may change more than the rows that the server counts for an UPDATE or DELETE."""
+    """Return whether the statements may change data that the row count of an UPDATE or DELETE does not include."""
     for tokens, _, _ in _statements(text, dialect):
         words = [word.upper() for _, word in tokens]
         if _SYNONYMS.get(words[0], words[0]) not in (
@@ -144,7 +148,7 @@ def has_hidden_writes(text: bytes, dialect: Dialect = POSTGRES) -> bool:
 
 
 def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int, str]], int, int]]:
-    """Yield the tokens of each statement, each with its depth in brackets, and the statement's start and end."""
+    """Yield (tokens, start offset, end offset) for each statement. Each token is a pair (bracket depth, text)."""
     decoded = text.decode(errors="surrogateescape")
     tokens: list[tuple[int, str]] = []
     depth = start = position = 0
@@ -161,9 +165,9 @@ def _statements(text: bytes, dialect: Dialect) -> Iterator[tuple[list[tuple[int,
 
 
 def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
-    """Yield the words, brackets and semicolons outside literals and comments, each with its end.
+    """Yield (token, end offset) for each word, bracket and semicolon outside literals and comments.
 
-    PostgreSQL's comments nest.
+    Comments can be nested in PostgreSQL.
     """
     position = comments = 0
     while found := (_COMMENT_MARK if comments else dialect).search(text, position):
@@ -199,5 +203,5 @@ def _name(tokens: list[tuple[int, str]]) -> str:
 
 
 def masked_table(token: str) -> str:
-    """Return a table as it appears in a name: without quotes, and with * for ids."""
+    """Return a table name for use in an exchange's name: quotes are removed, and ids are replaced by *."""
     return re.sub(r"[^\W_]*\d[^\W_]*\d[^\W_]*|[^\w.]+", "*", re.sub('["`]', "", token)[:80])

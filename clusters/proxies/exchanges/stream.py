@@ -20,14 +20,14 @@ MOST_STORED = 1024
 
 
 class Unreadable(Exception):
-    """Raised if the rest of the connection is not in the parser's protocol. `problem` is as in Exchange."""
+    """Raised if the parser cannot read the rest of the connection. `problem` tells the user why, in one line."""
 
     def __init__(self, protocol: str = "unknown", problem: str = "") -> None:
         self.protocol, self.problem = protocol, problem
 
 
 class Stream:
-    """One direction of a connection. It holds only the latest chunk, and cuts that into pieces."""
+    """One direction of a connection. It stores only the latest chunk of bytes, and splits that chunk into pieces."""
 
     def __init__(self, side: Side) -> None:
         self.side: Side = side
@@ -50,7 +50,7 @@ class Stream:
         return pieces
 
     def cut(self, detail: object = None) -> None:
-        """Make a Piece, with this `detail`, of the bytes that were read since the last piece."""
+        """Create a Piece from the bytes that were read since the previous piece, and attach `detail` to it."""
         if data := self._data[self._start : self._position]:
             self._add(data, self.exchange, detail)
             self._start = self._position
@@ -96,13 +96,13 @@ class Stream:
             self.exchange = exchange
 
     def peek(self, most: int) -> Parsing[bytes]:
-        """Return at least one byte, without reading it."""
+        """Return between 1 and `most` bytes without consuming them."""
         while self._position == len(self._data):
             yield
         return self._data[self._position : self._position + most]
 
     def skip(self, size: int) -> None:
-        """Read bytes that `peek` returned."""
+        """Consume `size` of the bytes that `peek` has returned."""
         if not 0 <= size <= len(self._data) - self._position:
             raise ValueError("a parser skipped bytes that it had not peeked at")
         self._position += size
@@ -135,10 +135,10 @@ class Stream:
 
 
 class InFlight(deque[tuple[Exchange, T]], Generic[T]):
-    """The requests that wait for a reply, oldest first, each with what its parser needs to read the reply."""
+    """The requests that await a reply, oldest first. Each is stored with the data needed to parse its reply."""
 
     def add(self, exchange: Exchange, facts: T) -> None:
-        """Append a request, within the limits on memory."""
+        """Append a request. If many requests are waiting, truncate their texts. Raises Unreadable at the limit."""
         if len(self) >= MOST_IN_FLIGHT:
             raise Unreadable
         if len(self) > MOST_WITH_TEXT:
@@ -151,7 +151,7 @@ class ById(dict[int, tuple[Exchange, T]], Generic[T]):
     """The requests that wait for a reply, by their ids, for a protocol whose replies come in any order."""
 
     def add(self, key: int, exchange: Exchange, facts: T) -> None:
-        """Enter a request, within the limits on memory."""
+        """Add a request. If many requests are waiting, truncate their texts. Raises Unreadable at the limit."""
         if len(self) >= MOST_IN_FLIGHT:
             raise Unreadable
         if len(self) > MOST_WITH_TEXT:

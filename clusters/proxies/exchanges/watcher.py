@@ -1,7 +1,7 @@
-"""Chooses the parser for a connection, falls back to turns when it fails, and injects transient errors.
+"""Chooses the parser for a connection, and injects transient errors. If the parser fails, turns.py is used instead.
 
-To add a parser to Crosswind, name it in `PARSERS`. A file of sample traffic in tests/clusters/proxies/protocols/
-joins it to the property tests and to scripts/fuzz_parsers.py.
+To add a parser to Crosswind, list it in `PARSERS`. To include it in the property tests and in scripts/fuzz_parsers.py,
+add a file of sample traffic to tests/clusters/proxies/protocols/.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ MOST_OPENING_BYTES = 64
 
 
 class Watcher:
-    """The exchanges of one connection. Give it every byte of both directions, from the first.
+    """Splits one connection into exchanges. It must be given all bytes of both directions, starting with the first.
 
-    parser: a user's class, which is asked before ours
+    parser: a user-defined parser class, which is tried before the built-in parsers
     """
 
     def __init__(self, parser: type[Parser] | None = None) -> None:
@@ -72,7 +72,7 @@ class Watcher:
         self._struck.append(piece)
 
     def forward(self, piece: Piece) -> tuple[bytes, bytes]:
-        """Return the bytes for the piece's receiver, and those for its sender. Call it for each piece, in order."""
+        """Return (bytes for the receiver, bytes to send back to the sender). Call this for each piece, in order."""
         for struck in reversed(self._struck):
             if struck.error and (rewritten := struck.error.rewrite(struck, piece)):
                 return rewritten
@@ -116,7 +116,7 @@ class Watcher:
         return False
 
     def _start(self, stream: Stream, before: bytes, data: bytes) -> None:
-        """Start the chosen parser, and let it read the bytes that have passed before."""
+        """Start the chosen parser, and feed it `before`, the bytes that were forwarded before it was chosen."""
         for module, remedy in self._parser.requires.items():
             if not _is_installed(module):
                 raise Unreadable(problem=f"names for {self._parser.__name__} need {module}: {remedy}")

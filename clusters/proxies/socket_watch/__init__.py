@@ -1,1 +1,1 @@
-"""Watches the nodes' sockets, to tell who calls, and which traffic no fault can reach."""
+"""Watches the nodes' sockets, to identify callers and to find traffic that faults cannot affect."""

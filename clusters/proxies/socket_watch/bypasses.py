@@ -32,7 +32,7 @@ WILDCARDS = ("0.0.0.0", "::")
 
 
 class Bypasses:
-    """The ways around the links that were seen so far. external: {address: node} of servers that run already"""
+    """Records the traffic that bypasses the links. `external` is {address: node} for servers that already run."""
 
     def __init__(
         self, owners: Owners, harmless: Harmless, external: dict[Address, str] | None = None
@@ -50,7 +50,7 @@ class Bypasses:
         self._explained: set[Address] = set()
 
     def seen(self) -> list[str]:
-        """Return a sentence, with the remedy, for each kind of bypass."""
+        """Return a message for each kind of bypass seen so far. Each message includes a remedy."""
         return list(self._seen.values())
 
     async def watch(self, harmed: Callable[[], bool]) -> None:
@@ -154,9 +154,9 @@ class Bypasses:
                     self._note_unix(each.name, node, f"{caller} is connected to {node}")
 
     def _trace(self) -> None:
-        """Record closed connections to ports that the system's class does not name.
+        """Record a bypass for each closed connection to a port that the system's class does not declare.
 
-        The clients do not know these ports, so the connections cannot be theirs.
+        Clients do not know these ports, so such a connection cannot come from a client.
         """
         for address in self._earlier.keys() & self._listeners.keys() - self._explained:
             if self._ended_at(address) - self._earlier[address]:
@@ -173,7 +173,7 @@ class Bypasses:
         }
 
     def _listener(self, called: Address, caller: Address) -> Address | None:
-        """Return the address of the node's listener that takes this call, if there is one."""
+        """Return the address of the node's listening socket that accepts connections to `called`, or None."""
         host, port = called
         on_this_machine = host.startswith("127.") or host == caller[0]
         for bound in (host, *WILDCARDS) if on_this_machine else (host,):
@@ -182,7 +182,7 @@ class Bypasses:
         return None
 
     def _find(self, inodes: list[int]) -> dict[int, str | None]:
-        """Return {inode: its node or None} for at least these sockets."""
+        """Return {inode: the node that owns the socket, or None}. The result may include other inodes too."""
         new = [inode for inode in inodes if inode not in self._holders]
         self._holders |= dict.fromkeys(new) | self._owners.find(new)
         return self._holders

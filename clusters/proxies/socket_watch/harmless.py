@@ -1,4 +1,4 @@
-"""The sockets that a system declares harmless: nodes may use them around the links."""
+"""The sockets that a system declares harmless. Their traffic is allowed to bypass the links."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ FORMS = '"tcp:PORT", "udp:PORT", "udp" or "unix:GLOB"'
 
 
 class Harmless:
-    """The entries of a class' `harmless`. Raises ClusterError for a malformed one.
+    """The entries in the `harmless` attribute of a system's class. Raises ClusterError if an entry is malformed.
 
-    ports: {node: {port's name: number}}
+    ports: {node: {port name: port number}}
     """
 
     def __init__(self, entries: Sequence[str], ports: Mapping[str, Mapping[str, int]]) -> None:

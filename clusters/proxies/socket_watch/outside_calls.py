@@ -1,7 +1,7 @@
-"""Watches the nodes' sockets for connections to servers outside the cluster. No fault reaches those.
+"""Watches the nodes' sockets for connections to servers outside the cluster. Faults cannot affect these connections.
 
-A connection that lasts is always seen. A short one is seen if a sample meets it, or by the trace that it leaves
-at a server of this machine that the node's command or environment names.
+A long-lived connection is always detected. A short one is detected if it is open during a sample. It is also detected
+after it has closed, if its server runs on this machine and appears in the node's command line or environment.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Strangers:
             await asyncio.sleep(min(0.5, max(pause_s, (time.process_time() - began_s) / share)))
 
     def _sample(self, held: Mapping[int, str]) -> None:
-        """Note the calls among these sockets. held: {inode: node}"""
+        """Record the connections to outside servers among the sockets in `held`, which maps inodes to nodes."""
         self._judged = set(held)
         every = sockets.tcp(sockets.CONNECTED | sockets.LISTENING)
         listeners = {each.local: each.inode for each in every if not each.remote[1]}
@@ -118,7 +118,10 @@ class Strangers:
         )
 
     def _trace(self) -> None:
-        """Record a call to each outside server that a node's settings name and that has newly closed connections."""
+        """Detect short calls to the outside servers that appear in a node's command line or environment.
+
+        A call is recorded if such a server has newly closed connections.
+        """
         listeners = sockets.tcp(sockets.LISTENING)
         ours = self._owners.find([each.inode for each in listeners])
         known = {(host, port) for at, port in self._known for host in (at, *WILDCARDS)}
@@ -139,7 +142,7 @@ class Strangers:
 
 
 def _listener(listeners: Mapping[Address, int], called: Address, caller: Address) -> int | None:
-    """Return the inode of this machine's listener that takes calls to an address."""
+    """Return the inode of the local listening socket that accepts connections to `called`, or None."""
     host, port = called
     hosts = (host, *WILDCARDS) if host.startswith("127.") or host == caller[0] else (host,)
     return next((listeners[bound, port] for bound in hosts if (bound, port) in listeners), None)

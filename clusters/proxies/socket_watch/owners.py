@@ -19,7 +19,7 @@ class Owners:
         self._known: Mapping[int, str] = {}
 
     def find(self, inodes: Collection[int]) -> dict[int, str]:
-        """Return {inode: node} for those of the sockets that a node holds."""
+        """Return {inode: node} for each given socket that belongs to a node."""
         wanted = {f"socket:[{inode}]": inode for inode in inodes if inode}
         found: dict[int, str] = {}
         for pid, node in self._processes() if wanted else ():
@@ -31,7 +31,7 @@ class Owners:
         return found
 
     def glance(self) -> dict[int, str]:
-        """Return {inode: node} for all sockets of the processes that are known already."""
+        """Return {inode: node} for all sockets of the known processes, without searching for new processes."""
         return {
             int(file[len("socket:[") : -1]): node
             for pid, node in self._known.items()

@@ -35,9 +35,9 @@ class Inet(NamedTuple):
 
 
 class Unix(NamedTuple):
-    """A Unix socket with a name, which begins with @ if it is abstract. An accepted socket has its listener's name.
+    """A named Unix socket. An abstract name begins with @. An accepted socket has the same name as its listener.
 
-    callers: the inodes at the other end of its connection, or of the connections that it has yet to accept
+    callers: the inode of the connected peer, or the inodes of the peers that are waiting to be accepted
     """
 
     inode: int

@@ -20,10 +20,10 @@ class Decryptor:
     """The state of all decrypted links.
 
     dialled: {server: the address at which callers reach it}
-    remote:  {a server on another machine: the name that its certificate must have}
-    failed:  {link: why it cannot be decrypted}
-    doubted: {link: a suspected reason}. It counts as a failure unless the link is in `working`
-    unused:  {a connection without a request so far: when its caller got the certificate, or None}
+    remote:  {server on another machine: the name that its certificate must have}
+    failed:  {link: the reason why it cannot be decrypted}
+    doubted: {link: a suspected reason for a failure}. Such a link counts as failed unless it is also in `working`
+    unused:  {connection that has had no request yet: the time when its caller received the certificate, or None}
     """
 
     def __init__(self, dialled: Mapping[str, str], remote: Mapping[str, str]) -> None:
@@ -42,7 +42,7 @@ class Decryptor:
         return End(context, self._remote.get(server))
 
     def to_caller(self, server: str, hello: Hello, real: End) -> End:
-        """Return the TLS end that faces the caller. It answers as the real server has answered the proxy."""
+        """Return the TLS endpoint that faces the caller. It imitates the real server's handshake with the proxy."""
         names = [self._dialled[server], hello.server_name, *names_in(real.tls.getpeercert(True) or b"")]
         protocol = real.tls.selected_alpn_protocol()
         return End(self.authority.context(tuple(dict.fromkeys(names)), protocol, real.was_asked))

@@ -14,9 +14,10 @@ _ASKED: WeakSet[ssl.SSLObject] = WeakSet()
 
 
 class End:
-    """One end of TLS. Its methods raise ssl.SSLError.
+    """One endpoint of a TLS connection. Its methods raise ssl.SSLError.
 
-    is_ready: whether the handshake is over. has_closed: whether the peer has sent close_notify
+    is_ready:   whether the handshake is complete
+    has_closed: whether the peer has sent close_notify
     """
 
     def __init__(self, context: ssl.SSLContext, server_name: str | None = None) -> None:
@@ -31,7 +32,7 @@ class End:
         return self.tls in _ASKED
 
     def receive(self, data: bytes) -> None:
-        """Take the peer's bytes, and go on with the handshake."""
+        """Store bytes received from the peer, and continue the handshake if it is not complete."""
         self._incoming.write(data)
         if not self.is_ready:
             with contextlib.suppress(ssl.SSLWantReadError):
@@ -52,7 +53,7 @@ class End:
         return b"".join(parts)
 
     def encrypt(self, text: bytes = b"", *, close: bool = False) -> bytes:
-        """Return all bytes for the peer: those that TLS itself sends, the text, and with `close` a close_notify."""
+        """Encrypt `text`, and return it with all other pending TLS output. If `close`, append a close_notify."""
         with contextlib.suppress(ssl.SSLError):  # the connection has failed, and is being reset
             if text and not self._is_closing:
                 self.tls.write(text)
@@ -64,7 +65,7 @@ class End:
 
 @lru_cache(64)
 def client_context(protocols: tuple[str, ...], *, verifies: bool) -> ssl.SSLContext:
-    """Return the context with which the proxy calls a server. protocols: its offer in ALPN"""
+    """Return the SSL context for the proxy's connections to a server. `protocols` are offered through ALPN."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if verifies:
         context.load_default_certs()

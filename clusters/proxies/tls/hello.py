@@ -1,4 +1,4 @@
-"""Reads what a caller asks for in its ClientHello (RFC 8446, 4.1.2). The module `ssl` does not tell its ALPN offer."""
+"""Parses a caller's ClientHello (RFC 8446, 4.1.2), because the `ssl` module does not expose the ALPN offer."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ def closed(link: Pair) -> str:
 
 
 def with_caller(link: Pair, error: ssl.SSLError) -> str:
-    """Return the line for a failed handshake with the caller."""
+    """Return the error message for a failed handshake with the caller."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return CLIENT_CERTIFICATE
     # OpenSSL sends its alert unencrypted if it refuses a certificate of TLS 1.3.
@@ -36,7 +36,7 @@ def with_caller(link: Pair, error: ssl.SSLError) -> str:
 
 
 def with_server(link: Pair, error: ssl.SSLError, *, was_asked: bool) -> str:
-    """Return the line for a failed handshake with the server."""
+    """Return the error message for a failed handshake with the server."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
             f"the proxy does not trust {link[1]}, which is on another machine ({error.verify_message.rstrip('.')});"

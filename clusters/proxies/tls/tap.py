@@ -34,7 +34,7 @@ Sifted = tuple[bytes, Fate | None]
 
 
 class DecryptingTap(Tap):
-    """The tap on one connection of a decrypted link. It is an ordinary tap if the caller begins no TLS."""
+    """The tap on one connection of a decrypted link. If the caller does not start TLS, it acts as an ordinary tap."""
 
     def __init__(
         self, decryptor: Decryptor, taps: Taps, link: Pair, reset: Callable[[], None], wire: Wire

@@ -1,6 +1,6 @@
-"""A user's own Docker Compose file as a cluster: some of its services are the nodes (system/interface.py).
+"""A cluster defined by a user's Docker Compose file. Some of the file's services are the nodes (system/interface.py).
 
-Each run starts a copy of the file (compose_copy.py) and harms links from outside of the nodes (sidecar.py).
+Each run starts a copy of the file (compose_copy.py), and injects network faults from outside the nodes (sidecar.py).
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ NOWHERE = "127.0.0.1:1"
 
 @dataclass
 class _Project:
-    """A running cluster: its containers.
+    """The containers of a running cluster.
 
     names:     {node: its container}
-    members:   {node: service and number}
-    followers: {node: containers that live in its network}
+    members:   {node: (service, replica number)}
+    followers: {node: the containers that share its network namespace}
     """
 
     engine: Engine
@@ -105,15 +105,18 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
     @classmethod
     def layout_of(cls, system: Any, nodes: Sequence[str]) -> Layout:
-        """Return the nodes, each with its service as its role."""
+        """Return the layout of the nodes. Each node's role is the name of its Compose service."""
         members = compose_copy.members(Description.of(system).nodes, compose_copy.read(system))
         return Layout.of_nodes(system, nodes, {node: service for node, (service, _) in members.items()})
 
     # Starting and stopping.
 
     async def start(self) -> None:
-        """Return when every node is ready, one of them leads (if the system has leaders), and `prepare` has
-        succeeded. Raises ClusterError, which shows the last lines of a node's log."""
+        """Start the cluster, and wait until it is usable.
+
+        It is usable when every node is ready, one node leads (if the system has leaders), and `prepare` has succeeded.
+        Raises ClusterError with the last lines of a node's log.
+        """
         if self._up is not None:
             raise ClusterError("the cluster has already been started")
         engine = await asyncio.to_thread(Engine)
@@ -262,7 +265,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         return facts
 
     async def start_nodes(self, nodes: Sequence[str]) -> Facts:
-        """Start those of the nodes that are not running, and wait until they are ready."""
+        """Start each given node unless it is already running, and wait until all of them are ready."""
         up = self._running("start_nodes")
         await self.logs.read(nodes, ended=True)  # a start may overwrite them
         facts = await up.containers.start(nodes)
@@ -339,7 +342,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
 
 
 async def copy_logs(engine: Engine, container: str, files: Sequence[str], mirror: Path) -> dict[str, Source]:
-    """Copy the log files that these patterns name out of a container into a new directory, and return them."""
+    """Copy the log files that match the patterns `files` from a container to a new directory. Return the copies."""
     await asyncio.to_thread(shutil.rmtree, mirror, ignore_errors=True)
     mirror.mkdir(parents=True)
     for path in dict.fromkeys(map(fixed_part, files)):
@@ -356,8 +359,11 @@ def _name(facts: Facts) -> str:
 
 
 def _address(facts: Facts, port: int) -> Address:
-    """Return where clients on this machine reach a port of a container: at its own address if this machine is in its
-    network, else where the port is published (Docker Desktop)."""
+    """Return the address at which clients on this machine can reach a container's port.
+
+    This is the container's own address if this machine is in the container's network. Otherwise, as with Docker
+    Desktop, it is the address of the published port.
+    """
     settings = facts["NetworkSettings"]
     if facts["State"]["Running"]:
         for network in settings["Networks"].values():

@@ -1,7 +1,7 @@
-"""Runs the shell commands that are the faults of a running system.
+"""Runs the user's shell commands that inject faults into a running system.
 
-Commands and their output may contain passwords. So they go to stderr only, never into errors or facts, which are
-saved with the run.
+Commands and their output may contain passwords. So they are written only to stderr. They never appear in errors or
+results, because those are saved with the run.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class Act:
         await self.dismiss_guard()
 
     async def shows(self) -> bool | None:
-        """Return whether the `proof` command succeeds now, or None if it gives no answer."""
+        """Run the `proof` command, and return whether it succeeded, or None if the result is inconclusive."""
         return await self._run("proof")
 
     async def may_last(self) -> bool:
@@ -129,14 +129,14 @@ class Act:
             await guard.communicate(b"\n")
 
     async def _run(self, which: str) -> bool | None:
-        """Return whether a command succeeds, or None if it gives no answer."""
+        """Run a command, and return whether it succeeded, or None if the result is inconclusive, as after a timeout."""
         code, output = await _shell(self._commands[which])
         how = f"took longer than {COMMAND_TIMEOUT_S:g} s" if code is None else f"ended with code {code}"
         self._last[which] = how, output
         return code == 0 if code is not None and 0 <= code < NO_ANSWER else None
 
     def _error(self, what: str, *commands: str) -> ClusterError:
-        """Print the commands and their output, and return an error without them."""
+        """Print the commands and their output to stderr, and return a ClusterError that contains neither."""
         ends = " and ".join(f"`{which}` {self._last[which][0]}" for which in commands)
         lines = [f"{self.name} {what}: {ends}"]
         for which in commands:
@@ -148,7 +148,7 @@ class Act:
 
 
 def fill(template: str, words: Mapping[str, object]) -> str:
-    """Format a command so that the shell takes each value as text, also within the template's own quotes."""
+    """Fill in a command template. Each value is quoted for the shell, even where the template has its own quotes."""
     command, formatter = "", Formatter()
     for literal, field, spec, conversion in formatter.parse(template):
         command += literal
@@ -179,7 +179,7 @@ def _open_quote(command: str) -> str:
 
 
 async def _shell(command: str) -> tuple[int | None, str]:
-    """Return the exit code of a command, or None after COMMAND_TIMEOUT_S, and the end of its output."""
+    """Run a command, and return (exit code, last part of its output). The code is None after COMMAND_TIMEOUT_S."""
     # Not a pipe, which would stay open as long as a server that the command has started.
     with TemporaryFile() as output:
         process = await asyncio.create_subprocess_exec(

@@ -1,4 +1,4 @@
-"""Any system as local processes, each node on a host of its own (netns/hosts/)."""
+"""Runs any system as local processes, with a separate virtual host for each node (netns/hosts/)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from crosswind.system.interface import Address, Node
 
 
 class HostsCluster(HasNetwork, SystemCluster):
-    """A cluster for a process that is on the clients' host. With links=False, nodes have no delay between them."""
+    """A cluster with one host for each node. The process that uses the cluster must run on the clients' host.
+
+    With links=False, there is no delay between the nodes.
+    """
 
     capabilities = Supervised.capabilities | BETWEEN_NODES | WITH_CLIENTS | {"points"}
     bind_hint = ""
@@ -121,9 +124,9 @@ class HostsCluster(HasNetwork, SystemCluster):
         return list(self._sockets.seen.values())
 
     async def unwatched(self) -> list[str]:
-        """Return a sentence for each TCP port without a name that other hosts can reach.
+        """Return a warning for each undeclared TCP port that other hosts can reach.
 
-        Packet faults reach such traffic, but no relay sees its exchanges.
+        Packet faults affect the traffic on such a port, but no relay sees its exchanges.
         """
         from crosswind.clusters.relays import RELAY_PORTS  # with pyroute2
 

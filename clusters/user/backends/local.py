@@ -31,14 +31,15 @@ STALL_LIMIT_S = 20.0
 
 
 class SystemCluster(Members, Versions, HasPoints):
-    """Nodes of one system, each a tree of processes in a directory of its own.
+    """A cluster in which each node is a local process tree with its own directory. The nodes connect through links.
 
-    Verbs and facts are as nemesis/nemesis.py has them. Between nodes there are links.
-    clients: whether clients dial through links too, for the faults that need it
-    scripted: for a scripted test: as with `clients`, and there are `traps`
-    decrypt: the links, between roles or nodes, on which the proxies of a scripted test end TLS
-    links: False: the nodes dial each other directly too, to measure what links cost
-    disks: whether each node's files are on a disk that can lose power (disks/), for the faults that need it
+    nemesis/nemesis.py defines the methods and their results.
+
+    clients:  whether clients also connect through links, which some faults require
+    scripted: whether a script drives the test. This implies `clients`, and provides `traps`
+    decrypt:  the links, between roles or nodes, on which the proxies of a scripted test terminate TLS
+    links:    if False, the nodes connect to each other directly. This is used to measure the overhead of links
+    disks:    whether each node's files are on a disk that can lose power (disks/), which some faults require
     """
 
     name = "local"
@@ -77,7 +78,7 @@ class SystemCluster(Members, Versions, HasPoints):
     # Starting and stopping.
 
     async def start_early(self, roles: Sequence[str]) -> None:
-        """Start the links and the nodes of these roles, without `prepare`. `start` does the rest."""
+        """Open the links and start the nodes of these roles, but do not call `prepare`. `start` does the rest later."""
         self._is_early = True
         await self._open()
         await self.start_nodes([name for name in self.nodes if self.roles[name] in roles])
@@ -154,7 +155,7 @@ class SystemCluster(Members, Versions, HasPoints):
         )
 
     async def _use_parsers(self) -> None:
-        """Hand the proxies the parsers that roles name."""
+        """Send the roles' user-defined parsers to the proxies."""
         named = {name: parser for name in self.nodes if (parser := self._of_node[name].parser)}
         if named and self.traps:
             from crosswind.clusters.proxies.exchanges.packing import pack
