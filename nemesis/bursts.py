@@ -37,10 +37,10 @@ def bursts(
     *,
     fail_over: bool = False,
 ) -> list[Window]:
-    """Draw times (inject, heal), in seconds after the load began, in order and without overlap.
+    """Draw the (inject, heal) times of the bursts, in seconds after the load began. They are sorted and do not overlap.
 
-    If the last burst does not fit, it is shortened, down to shortest_s.
-    fail_over: the first burst lasts at least FAILOVER_S
+    If the last burst does not fit into the run, it is shortened, but not below `shortest_s`.
+    fail_over: whether the first burst must last at least FAILOVER_S
     """
     windows: list[Window] = []
     end_s = time_limit_s - CALM_AT_END_S
@@ -68,9 +68,9 @@ def choose(rng: Random, weights: Mapping[str, int], count: int, always: Sequence
 
 
 def leader_first(targets: Sequence[str], leader: str = "leader") -> list[str]:
-    """Move the target `leader` to the front.
+    """Return the targets with `leader` moved to the front.
 
-    If it was not drawn, it replaces another target. It replaces "all" only as a last resort.
+    If `leader` is not among them, it replaces another target. It replaces "all" only if there is no other choice.
     """
     others = list(targets)
     others.remove(min(targets, key=lambda target: (target != leader, target == "all")))
@@ -92,7 +92,10 @@ def steps(
     targets: Sequence[str],
     options: Callable[[], dict[str, Any]],
 ) -> list[Step]:
-    """Return an inject and its heal for each window, numbered from `first`. options() draws a step's options."""
+    """Return an inject step and a heal step for each time window, numbered from `first`.
+
+    options: a function that draws the options of one fault
+    """
     made = []
     for number, ((inject_s, heal_s), target) in enumerate(zip(windows, targets, strict=True), first):
         drawn = options()

@@ -23,19 +23,20 @@ Harm = Literal[
 
 @dataclass(frozen=True)
 class Does:
-    """The declaration of a fault, such as `Does({"processes"}, restarts=True, outage=True)`.
+    """The declaration of a fault's effects, such as `Does({"processes"}, restarts=True, outage=True)`.
 
-    harms:      all that one of its targets may harm; nothing for an operator's routine work
-    restarts:   it may end nodes and start them again
-    outage:     its nodes stop answering as soon as it is injected
-    deposes:    if it hits the leader, it lasts until another node can have taken over
-    begins_with_leader: its `plan` follows Setting.fail_over
-    at_points:  it strikes at a disk call during its inject, and is over when that returns
-    also_alone: in a user's system it makes sense for a single node too, whatever `min_nodes` says
-    opt_in:     few systems promise to survive it, so a hunt needs --include
-    mixes:      it only mixes other faults, which a hunt does itself
-    counts_as:  the fault that a hunt's findings name in its place
-    hunt_weight: how much a hunt prefers it. Recovery and failover run least in everyday use, so they weigh most
+    harms:      everything that the fault can affect, with any target; empty for an operator's routine work
+    restarts:   the fault may stop nodes and start them again
+    outage:     the affected nodes stop answering as soon as the fault is injected
+    deposes:    if the fault hits the leader, it lasts long enough for another node to become leader
+    begins_with_leader: the fault's `plan` method respects Setting.fail_over
+    at_points:  the fault happens at a disk call during `inject`, and is over when `inject` returns
+    also_alone: the fault is also useful on a user's system with a single node, regardless of `min_nodes`
+    opt_in:     few systems promise to survive the fault, so a hunt uses it only with --include
+    mixes:      the fault only combines other faults, which a hunt already does
+    counts_as:  the name under which the fault appears in a hunt's findings
+    hunt_weight: how strongly a hunt prefers the fault. Faults that cause recovery or failover have the highest weight,
+        since that code runs least in everyday use
     """
 
     harms: Set[Harm]
@@ -65,7 +66,7 @@ def declared(fault: object) -> Does:
 
 
 class About(NamedTuple):
-    """What the docs say of a fault: what it does, and what proves that it took effect."""
+    """The description of a fault in the docs: what the fault does, and what proves that it took effect."""
 
     does: str = ""
     proof: str = ""

@@ -34,7 +34,7 @@ def conclude(
 
 
 def ended(begun: Evidence, facts: Facts, complaints: Sequence[str], how: str) -> Evidence:
-    """Return the final evidence of a fault, which needs proof of its beginning and of its end."""
+    """Return the final evidence of a fault. The fault is proven only if both its start and its end are proven."""
     unproven = [] if begun.took_effect else [begun.summary]
     return conclude(begun.nodes, begun.facts | facts, [*unproven, *complaints], f"{begun.summary}; {how}")
 
@@ -96,7 +96,7 @@ def not_held(facts: Facts, links: Sequence[Link], may_be_quiet: Collection[Link]
 
 
 def not_passing(facts: Facts, links: Iterable[Link]) -> list[str]:
-    """Complain about links that should still carry messages, but on which none has passed for QUIET_MS."""
+    """Return a complaint for each link that should carry messages, but has carried none for QUIET_MS."""
     quiet = {link: _fact(facts, name(link), "quiet_ms") for link in links}
     return [
         f"no message passed on {name(link)} in the last {quiet_ms} ms"
@@ -124,7 +124,7 @@ def still_stopped(facts: Facts, nodes: Sequence[str]) -> list[str]:
 
 
 def not_graceful(facts: Facts, nodes: Sequence[str]) -> list[str]:
-    """Complain about nodes that did not shut down cleanly."""
+    """Return a complaint for each node that did not exit with code 0."""
     codes = {node: _fact(facts, node, "exit_code") for node in nodes}
     return [f"{node} ended with exit code {code}; expected 0" for node, code in codes.items() if code != 0]
 
@@ -134,7 +134,7 @@ def not_gone(facts: Facts, nodes: Sequence[str]) -> list[str]:
 
 
 def not_replaced(gone: Facts, started: Facts, nodes: Sequence[str]) -> list[str]:
-    """Complain about nodes that do not run again as a new process."""
+    """Return a complaint for each node that has not restarted with a new pid."""
     pids = {node: (_fact(gone, node, "pid"), _fact(started, node, "pid")) for node in nodes}
     return [
         f"{node} did not start again as a new process (pid {new})"
@@ -146,8 +146,10 @@ def not_replaced(gone: Facts, started: Facts, nodes: Sequence[str]) -> list[str]
 def not_delayed(
     facts: Facts, links: Sequence[Link], extra_ms: float, unmeasurable: Collection[Link]
 ) -> list[str]:
-    """Complain about links whose round trip did not grow by most of the added delay. An unmeasurable link is
-    excused, unless all links are unmeasurable."""
+    """Return a complaint for each link whose round-trip time grew much less than the added delay.
+
+    The links in `unmeasurable` are exempt, unless no link at all can be measured.
+    """
     if shown(facts, links):
         return []
     if all(link in unmeasurable for link in links):
@@ -163,7 +165,7 @@ def not_delayed(
 
 
 def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: float) -> list[str]:
-    """Complain about links whose round trip is still as long as with the delay."""
+    """Return a complaint for each link whose round-trip time still includes most of the added delay."""
     grown = {link: _grown_ms(before, after, link) for link in links}
     return [
         f"the round trip {name(link)} is still {grown_ms:.0f} ms longer"
@@ -173,7 +175,7 @@ def still_delayed(before: Facts, after: Facts, links: Sequence[Link], extra_ms: 
 
 
 def shortened(facts: Facts, links: Sequence[Link], extra_ms: float) -> bool:
-    """Return whether ending the delay shortened the round trip of at least one link by most of the added delay."""
+    """Return whether the round-trip time of at least one link fell by most of the delay when the delay was removed."""
     grown = {link: _grown_ms(facts, facts, link) for link in links}
     return any(
         ms is not None and -ms >= DELAY_SHARE * _expected_ms(link, links, extra_ms)

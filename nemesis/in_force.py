@@ -16,11 +16,12 @@ Silence = Literal["paused", "down"]
 class InForce:
     """The faults that are active on one cluster.
 
-    silenced: processes that a fault has paused or ended. A kill replaces a pause, since it ends the process
-    cut:      directed links that are cut, once for each fault that cuts them
+    silenced: the processes that a fault has paused or ended. A paused process that is then killed counts as ended
+    cut:      the directed links that are cut. A link is listed once for each fault that cuts it
     injected: {step number: what the nemesis needs to heal the step}
-    learned:  what adaptive nemeses keep from step to step, by its class
-    spans:    when nodes provably could not serve, by the run's clock `now_ns`: step, nodes, state, from_ns, until_ns
+    learned:  the state that nemeses keep between steps, keyed by a class
+    spans:    the time spans in which nodes provably could not serve, measured with the run's clock `now_ns`.
+        Each span has the keys step, nodes, state, from_ns and until_ns
     """
 
     silenced: dict[str, Silence] = field(default_factory=dict)
@@ -50,11 +51,11 @@ class InForce:
                 del self.silenced[node]
 
     def begin_span(self, step: int, nodes: Sequence[str], state: str, from_ns: int | None = None) -> None:
-        """Start a time span in which a step provably keeps exactly these nodes from serving.
+        """Record the start of a time span in which these nodes provably cannot serve clients, because of a step.
 
         If an operation succeeds at one of the nodes during the span, the run is vacuous. So the span must end before a
-        node can run again, and the injector ends it when the heal begins. The calls of `silence` and `hear` cannot mark
-        the span, since `silence` comes too early and `hear` too late.
+        node can run again, and the injector ends it when the heal begins. `silence` and `hear` cannot mark the span,
+        since `silence` is called too early and `hear` too late.
 
         state: the state of the nodes, such as "dead"
         """

@@ -42,10 +42,10 @@ FURTHER_CUTS = ("refuse", "split", "cut-clients")
 
 @dataclass(frozen=True, slots=True)
 class Evidence:
-    """Proof that a fault took effect, or that it is gone.
+    """Proof that a fault took effect, or that it has ended.
 
     nodes: the affected nodes. facts: the proof as JSON values. summary: the proof in one line.
-    is_last: a node has not come back, so no more faults may follow
+    is_last: whether no more faults may follow, because a node has not come back
     """
 
     took_effect: bool
@@ -69,9 +69,11 @@ class Aimed(NamedTuple):
 
 
 class Follows(NamedTuple):
-    """The link from the second fault of a pair to the first (pairs.py).
+    """Describes how the second fault of a pair relates to the first fault (pairs.py).
 
-    step: the number of the first fault. when: "during" or "after". on: "same", "others", or "" for any node
+    step: the step number of the first fault
+    when: whether the second fault starts "during" or "after" the first
+    on:   whether the second fault hits the "same" node or "others"; "" allows any node
     """
 
     step: int
@@ -83,15 +85,15 @@ class Follows(NamedTuple):
 class Step:
     """One action of a nemesis. A schedule is a list of steps, sorted by time.
 
-    number: pairs an inject with its heal
-    at_s:   seconds after the load began
-    target: the nemesis' own name for the affected nodes or links, such as "isolate-leader"; resolved at the
-        inject
-    options: all other random choices, so that a replay injects exactly the same (JSON values)
-    when:    a state to wait for (states.py) once the time has come; "": none
-    aim:     the role or the node that the target is chosen from; "": all nodes
-    links:   the directed links that a scripted test names, in place of the target's; schedules have none
-    follows: the first half, if this fault is the second of a pair
+    number:  identifies the fault. An inject and its heal have the same number
+    at_s:    seconds after the load began
+    target:  the nemesis' name for the affected nodes or links, such as "isolate-leader". The actual nodes are chosen
+        when the fault is injected
+    options: all other random choices as JSON values, so that a replay injects exactly the same fault
+    when:    a cluster state (states.py) to wait for after `at_s`; "" to wait for nothing
+    aim:     the role or the node that the target is chosen from; "" for all nodes
+    links:   the directed links to affect, if a scripted test names them instead of a target; empty in schedules
+    follows: the relation to the first fault, if this is the second fault of a pair
     """
 
     number: int
@@ -122,10 +124,11 @@ class Step:
 class Cluster(Protocol):
     """The part of a cluster that every nemesis may use. Methods that take `nodes` also take workers and services.
 
-    nodes:        in a fixed order; for the orchestrator, the nodes of its control plane
-    services:     those of SERVICES that it runs
-    roles, zones: {node: its role}; {node, worker or service: its cloud}, where it has one
-    capabilities: those of CAPABILITIES that it supports
+    nodes:        the node names in a fixed order. For the orchestrator, these are its control-plane nodes
+    services:     the names in SERVICES that the cluster runs
+    roles:        {node: role}
+    zones:        {node, worker or service: cloud}, for each process that belongs to a cloud
+    capabilities: the names in CAPABILITIES that the cluster supports
     """
 
     @property
@@ -159,11 +162,13 @@ class HasSeveralLeaders(Protocol):
 
 class CanCut(Cluster, Protocol):
     async def cut(self, links: Sequence[Link], kind: CutKind) -> Facts:
-        """Cut each directed link; return when it has held traffic back, or after 2 s.
-        Facts since the cut, for each link and its reverse:
-        {"a->b": {"held_bytes": int, "passed_bytes": int, "passed_messages": int, "quiet_ms": int}};
-        quiet_ms: time since the last message passed or, if none did, since the cut began.
-        With "doubt": str if these counts prove nothing, as when nodes talk around the links."""
+        """Cut each directed link. Return when the links have held back traffic, or after 2 s.
+
+        Facts, counted since the cut, for each link and for its opposite direction:
+        {"a->b": {"held_bytes": int, "passed_bytes": int, "passed_messages": int, "quiet_ms": int}}.
+        "quiet_ms" is the time since the last message passed, or since the cut if no message has passed.
+        The facts include "doubt": str if the counts prove nothing, for example because nodes bypass the links.
+        """
 
     async def mend(self, links: Sequence[Link]) -> Facts:
         """Restore the links. Return the same facts as `cut`, counted from the cut until now."""
@@ -204,10 +209,12 @@ class CanLosePower(CanKill, Protocol):
 
 class CanDelay(Cluster, Protocol):
     async def delay(self, links: Sequence[Link], extra_ms: float, jitter_ms: float) -> Facts:
-        """Delay each directed link. Facts: {"a->b": {"rtt_before_ms": float, "rtt_ms": float}}: round trips
-        from a to b and back, measured through the links; None without an answer.
-        For systems that may not use the links also "delayed_bytes", their own since the delay began,
-        and "doubt" as of CanCut.cut."""
+        """Delay each directed link. Facts: {"a->b": {"rtt_before_ms": float, "rtt_ms": float}}.
+
+        These are round-trip times from a to b and back, measured through the links; None if there was no answer.
+        If the system might bypass the links, the facts also include "doubt" (see CanCut.cut) and "delayed_bytes",
+        which counts the system's own traffic since the delay began.
+        """
 
     async def undelay(self, links: Sequence[Link]) -> Facts:
         """End the delay. Return the same facts as `delay`: rtt_before_ms is with the delay, and rtt_ms without it."""
@@ -215,11 +222,13 @@ class CanDelay(Cluster, Protocol):
 
 class CanShape(Cluster, Protocol):
     async def shape(self, links: Sequence[Link], how: Mapping[str, float]) -> Facts:
-        """Disturb packets on each directed link, in addition to earlier disturbances. how: for "loss",
-        "duplicate", "reorder" and "corrupt" the share of packets, from 0 to 1; for "rate_bytes_s" bytes per
-        second. Returns when it has taken effect, or after 2 s. Facts since then: {"a->b": {"packets",
-        "dropped", "duplicated", "reordered", "corrupted", "queued"}}, each a number of packets; queued
-        packets had to wait for the rate limit."""
+        """Add packet faults to each directed link. Return when they have taken effect, or after 2 s.
+
+        how: maps "loss", "duplicate", "reorder" or "corrupt" to a fraction of the packets, from 0 to 1, and
+            "rate_bytes_s" to a limit in bytes per second. Earlier packet faults stay active
+        Facts, as packet counts since this call: {"a->b": {"packets", "dropped", "duplicated", "reordered", "corrupted",
+        "queued"}}. "queued" counts the packets that had to wait for the rate limit.
+        """
 
     async def unshape(self, links: Sequence[Link], which: Sequence[str]) -> Facts:
         """End these disturbances. Return the same facts as `shape`, counted since that call. This is idempotent."""
@@ -227,8 +236,10 @@ class CanShape(Cluster, Protocol):
 
 class CanReset(Cluster, Protocol):
     async def reset(self, links: Sequence[Link]) -> Facts:
-        """Reset the open connections between each two sites, whichever of them dialled; return at once. A site
-        may be CLIENT. Facts: {"a->b": {"reset_connections": int}}."""
+        """Reset the open connections on each link, no matter which side opened them, and return immediately.
+
+        One end of a link may be CLIENT. Facts: {"a->b": {"reset_connections": int}}.
+        """
 
 
 class CanLoseReplies(Cluster, Protocol):
@@ -238,8 +249,10 @@ class CanLoseReplies(Cluster, Protocol):
     """
 
     async def lose_replies(self, links: Sequence[Link], share: float) -> Facts:
-        """Let connections open and requests pass, but lose about this share of the replies for good: the caller's
-        connection is reset instead. Return when a reply was lost, or after 2 s."""
+        """Drop about the fraction `share` of the replies, and reset the caller's connection for each dropped reply.
+
+        New connections and requests are not affected. Return when a reply was dropped, or after 2 s.
+        """
 
     async def keep_replies(self, links: Sequence[Link]) -> Facts:
         """Let all replies pass again."""
@@ -252,8 +265,10 @@ class CanClose(Cluster, Protocol):
     """
 
     async def close_connections(self, links: Sequence[Link], share: float) -> Facts:
-        """Lose about this share of the requests and of the replies, and end their connections cleanly instead.
-        Return when a connection was closed, or after 2 s."""
+        """Drop about the fraction `share` of the requests and replies, and close their connections cleanly.
+
+        Return when a connection was closed, or after 2 s.
+        """
 
     async def keep_connections(self, links: Sequence[Link]) -> Facts:
         """Stop closing connections."""
@@ -318,8 +333,10 @@ class CanHarmDisks(CanKill, Protocol):
         """Undo `slow_disk` and `fail_sync`. Facts: {node: {"slow_syncs": int}}, the number of slow syncs."""
 
     async def flip_bit(self, node: str, pick: float) -> Facts:
-        """Flip one bit in a synced record of a node that is down; `pick` chooses the record.
-        Facts: {node: {"frame": its line, or None if nothing was synced}}."""
+        """Flip one bit in a synced record of a node that is down. `pick` selects the record.
+
+        Facts: {node: {"frame": the record's line number, or None if nothing was synced}}.
+        """
 
     async def restore_disk(self, node: str, frame: int) -> Facts:
         """Restore the record that `flip_bit` changed."""
@@ -334,7 +351,7 @@ class CanHarmFiles(CanKill, Protocol):
     async def slow_disk(self, node: str, times: float) -> Facts: ...
 
     async def harm_disk(self, node: str, how: str) -> Facts:
-        """Make disk calls fail. how: "errors" fails every call that changes the disk; "full" those that need space"""
+        """Make disk calls fail: all calls that change the disk if `how` is "errors", or that need space if "full"."""
 
     async def mend_disk(self, node: str) -> Facts:
         """End the disk's fault.
@@ -350,8 +367,11 @@ class CanRot(CanKill, Protocol):
         the last three are missing if there is no data."""
 
     async def unrot(self, node: str) -> Facts:
-        """Kill the node, and flip the bit back unless the node has written there. Facts: {node: {"pid": int,
-        "ended": it had ended by itself, "was_read": bool, "was_written": bool}}."""
+        """Kill the node, and flip the bit back unless the node has overwritten it.
+
+        Facts: {node: {"pid": int, "ended": whether the node had already exited, "was_read": bool,
+        "was_written": bool}}.
+        """
 
 
 class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
@@ -385,31 +405,34 @@ class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
         """Start nodes, and do not wait for them."""
 
     async def refusals(self, nodes: Sequence[str]) -> dict[str, str]:
-        """Wait until the nodes are ready. Return {node: why} of those that have ended, or are not ready in time."""
+        """Wait until the nodes are ready. Return {node: reason} for each node that exited or was not ready in time."""
 
 
 class CanChangeMembers(CanKill, Protocol):
     """A cluster whose members can be removed and added.
 
-    Facts: {node: {"pid": int, "before" and "members": {node that answers: the nodes that it lists as members}}}.
-    A removed node also has "gone": bool, and "refused": why it had to be killed first, or "".
+    Facts: {node: {"pid": int, "before": lists, "members": lists}}. Here `lists` maps each node that answers to the
+    members that it reports, before and after the change. The facts of a removed node also have "gone": bool and
+    "refused", which is the reason why the node had to be killed first, or "".
 
-    A method also returns if the nodes' lists still differ after a time in which `disturbed` was false.
-    Then "disagreements" has {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
+    A method stops waiting if the member lists still differ after a period in which `disturbed()` was false. The facts
+    then include "disagreements", with {"node", "change": "removed" or "added", "for_s", "time_ns", "members"}.
     """
 
     @property
     def leader_deadline_s(self) -> float: ...
 
     async def ask_to_remove(self, node: str, asked: Sequence[str]) -> str:
-        """Ask these nodes once to take a node out of the cluster. Return why they refused; "" if one has agreed."""
+        """Ask the nodes in `asked` once to remove `node`. Return why they refused, or "" if one of them agreed."""
 
     async def remove_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
         """Take a node out of the cluster, and kill it. Return once the others no longer list it."""
 
     async def add_node(self, node: str, disturbed: Callable[[], bool] = ...) -> Facts:
-        """Remove the node, if that has not been done; delete its files, and make it a new member. Return once all
-        nodes that run list it. It lists itself as soon as it has caught up."""
+        """Add the node as a new member without data. First remove it if necessary, and delete its files.
+
+        Return when all running nodes list the node as a member. The node lists itself once it has caught up.
+        """
 
 
 class CanSkew(Cluster, Protocol):
@@ -448,7 +471,7 @@ class Range:
 
 @dataclass(frozen=True, slots=True)
 class Text:
-    """The texts that an option may hold: those that match a pattern."""
+    """The strings that an option accepts, defined by a pattern."""
 
     pattern: str = ".*"
     example: str = "name"
@@ -459,10 +482,9 @@ class Text:
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """What a nemesis plans for: the processes it affects, the length of the run, and the capabilities that
-    the cluster supports.
+    """The inputs for a nemesis' plan: the processes to affect, the run's length, and the cluster's capabilities.
 
-    fail_over: the first fault is to force a failover, if the nemesis is one that can
+    fail_over: whether the first fault should force a failover, if the nemesis is able to
     """
 
     nodes: Sequence[str]
@@ -479,18 +501,18 @@ C_contra = TypeVar("C_contra", bound=Cluster, contravariant=True)
 
 
 class NemesisOf(Protocol[C_contra]):
-    """A kind of fault: one file in this package, and one line in nemesis.NEMESES. base.py has defaults.
+    """A kind of fault. Each has a file in this package and an entry in nemesis.NEMESES. base.py provides defaults.
 
-    It has no state of its own. What it must remember between an inject and its heal is in nemesis.in_force.
+    A nemesis is stateless. It keeps what it needs between an inject and its heal in nemesis.in_force.
 
-    needs:        the capabilities that a cluster must support, of CAPABILITIES
-    target_needs: {target: further capabilities that it needs}
-    on:           the processes that it affects
-    min_nodes:    how many of those it needs
-    min_time_s:   the shortest run in which it makes sense
-    targets:      the values of Step.target
-    options:      {option: its values}; Step.options has exactly these
-    checkers:     names (checkers.CHECKERS) that judge runs with it, in addition to those of every run
+    needs:        the names in CAPABILITIES that a cluster must support
+    target_needs: {target: the additional capabilities that this target needs}
+    on:           the kind of process that the nemesis affects
+    min_nodes:    the minimum number of such processes
+    min_time_s:   the shortest run in which the nemesis is useful
+    targets:      the allowed values of Step.target
+    options:      {option: allowed values}. Step.options has exactly these keys
+    checkers:     the additional checkers (names in checkers.CHECKERS) for runs that use the nemesis
     """
 
     @property
@@ -516,11 +538,13 @@ class NemesisOf(Protocol[C_contra]):
         """Draw this nemesis' steps for a run from its own random stream, numbered from `first`."""
 
     async def inject(self, cluster: C_contra, step: Step) -> Evidence:
-        """Inject the fault. The evidence may still be partial; the heal's is final."""
+        """Inject the fault, and return preliminary evidence. `heal` returns the final evidence."""
 
     async def heal(self, cluster: C_contra, step: Step) -> Evidence:
-        """Undo exactly what this step's inject did, even if that failed in the middle. The evidence needs
-        proof of the fault and of its end."""
+        """Undo exactly what `inject` did for this step, even if `inject` failed halfway.
+
+        The returned evidence must prove both that the fault took effect and that it has ended.
+        """
 
 
 @runtime_checkable

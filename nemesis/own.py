@@ -38,12 +38,14 @@ class CanRunUserCode(Cluster, Protocol):
 
 
 class OwnFault(BaseNemesis):
-    """A user's object as a nemesis. Its methods take any of `node`, `nodes`, `rng` and `restart`, by these names.
+    """Wraps a user-defined fault as a nemesis. The user's object has the attributes below.
 
-    inject: begins the fault. Without `proof`, what it returns is the proof
-    heal:   ends it; optional
-    proof:  returns something true while the fault is in force, and something false after `heal`; optional
-    does:   its declaration; optional
+    inject: starts the fault. If there is no `proof` method, the return value of `inject` is the proof
+    heal:   ends the fault; optional
+    proof:  returns a true value while the fault is active, and a false value after `heal`; optional
+    does:   the declaration of the fault's effects; optional
+
+    Each method may have parameters named `node`, `nodes`, `rng` and `restart`.
     """
 
     needs = frozenset({"user-code"})

@@ -65,7 +65,7 @@ def kinds_in(words: Iterable[str]) -> tuple[str, ...]:
 
 
 def takes_away(does: Does) -> bool:
-    """Return whether a fault may keep its node from working with the others."""
+    """Return whether a fault may make a node unavailable to the other nodes."""
     return does.outage or does.restarts or does.deposes
 
 
@@ -74,7 +74,7 @@ def is_fragile(*faults: Nemesis) -> bool:
 
 
 def is_aimed(fault: Nemesis) -> bool:
-    """Return whether a pair chooses this fault's node. Upgrades and routine work choose their nodes themselves."""
+    """Return whether a pair can choose the node that this fault hits. Upgrades and routine work choose their own."""
     if isinstance(fault, OwnFault):
         return fault.targets == ("one",)
     return _is_aimable(fault) and bool(declared(fault).harms) and "versions" not in fault.needs
@@ -145,7 +145,7 @@ def _reaches(one: Does, two: Does) -> bool:
 
 
 def wants_leader(step: Step) -> bool:
-    """Return whether a drawn fault, once it is aimed at a single node, should hit the leader."""
+    """Return whether a step should hit the leader when its target is narrowed to a single node."""
     return not step.target.endswith(("one", "random", "follower")) and step.options.get("of") != "one"
 
 

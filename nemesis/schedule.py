@@ -57,12 +57,12 @@ def draw(
     known: Known = NEMESES,
     fail_over: Collection[str] = (),
 ) -> Schedule:
-    """Draw the steps of these nemeses, sorted by time, all healed before the time limit.
+    """Draw a schedule for the named nemeses. Its steps are sorted by time, and all faults heal before the time limit.
 
-    Each nemesis draws from a stream of its own, so that leaving one out changes no other's draws.
+    Each nemesis has its own random generator, so that omitting one nemesis does not change the draws of the others.
     capabilities: what the cluster supports; None: everything
-    fail_over: those of the names that are to begin by forcing a failover, if they can (Does.begins_with_leader)
-    Raises ScheduleError if a nemesis does not fit the cluster or the time.
+    fail_over: the nemeses whose first fault should force a failover, if they support that (Does.begins_with_leader)
+    Raises ScheduleError if a nemesis cannot run on this cluster or within the time limit.
     """
     check_fit(names, nodes, workers, time_limit_s, capabilities=capabilities, known=known)
     steps: list[Step] = []
@@ -117,8 +117,10 @@ def check_fit(
     capabilities: Collection[str] | None = None,
     known: Known = NEMESES,
 ) -> None:
-    """Raise ScheduleError for an unknown name, or if a nemesis needs more processes, more time or other
-    capabilities (None: all exist)."""
+    """Raise ScheduleError if a nemesis is unknown, or needs more processes, time or capabilities than the run has.
+
+    capabilities: what the cluster supports; None: everything
+    """
     for name in names:
         nemesis = _resolve(Aimed.parse(name).name, known)
         have = len(nodes if nemesis.on == "nodes" else workers)
@@ -152,7 +154,7 @@ def offers(capabilities: Sequence[str]) -> str:
 
 
 def to_json(schedule: Sequence[Step]) -> list[dict[str, Any]]:
-    """Return one object for each step, with the fields of Step; `when`, `aim` and `follows` only where there is one."""
+    """Return the schedule as a list of JSON objects, one per step. Empty `when`, `aim` and `follows` are omitted."""
     return [
         {field: getattr(step, field) for field in _FIELDS}
         | {"options": dict(step.options)}
@@ -169,7 +171,7 @@ def write(schedule: Sequence[Step], path: Path) -> None:
 
 
 def read(path: Path, known: Known = NEMESES) -> Schedule:
-    """Read a schedule's file, or that of a run directory. Raises ScheduleError."""
+    """Read a schedule from a schedule file or from a run directory. Raises ScheduleError."""
     file = path / FILE if path.is_dir() else path
     if file.exists() and not file.is_file():
         raise ScheduleError(f"{file}: not an ordinary file")
@@ -189,8 +191,11 @@ def read(path: Path, known: Known = NEMESES) -> Schedule:
 
 
 def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: Known = NEMESES) -> Schedule:
-    """Read a schedule that to_json wrote, perhaps edited by hand. Raises ScheduleError, also for steps that a
-    cluster with these capabilities (None: all) does not support."""
+    """Parse a schedule in the format of `to_json`. The user may have edited it.
+
+    Raises ScheduleError if the schedule is invalid, or if a step needs a capability that is not in `capabilities`.
+    With capabilities=None, all steps are supported.
+    """
     if not isinstance(data, list):
         raise ScheduleError(f"a schedule is a list of steps, not {_kind(data)}")
     steps = [_step(position, item, known) for position, item in enumerate(data)]
@@ -205,7 +210,7 @@ def from_json(data: Any, *, capabilities: Collection[str] | None = None, known: 
 
 
 def repeated(steps: Sequence[Step], times: int, gap_s: float) -> Schedule:
-    """Return the schedule repeated `times` times. Each repetition adds the steps' `stride` to their numbers."""
+    """Return the schedule repeated `times` times. Each repetition gets new step numbers, offset by `stride`."""
     size = stride(step.number for step in steps)
     period_s = steps[-1].at_s - steps[0].at_s + gap_s if steps else 0.0
 
@@ -223,7 +228,7 @@ def stride(numbers: Iterable[int]) -> int:
 
 
 def in_order(steps: Sequence[Step]) -> Schedule:
-    """Sort steps by time, heals before injects of the same time."""
+    """Sort steps by time. If a heal and an inject have the same time, the heal comes first."""
     return tuple(sorted(steps, key=lambda step: (step.at_s, step.action == "inject", step.number)))
 
 

@@ -38,7 +38,7 @@ STATES: dict[str, Callable[[Statuses, Statuses], bool]] = {
 
 
 async def reached(cluster: CanTellStatuses, state: str, within_s: float) -> bool:
-    """Wait until the cluster is in the state; return False if it is not in time."""
+    """Wait until the cluster is in the given state. Return False on timeout."""
     try:
         async with asyncio.timeout(within_s):
             before = await cluster.statuses()
@@ -50,9 +50,9 @@ async def reached(cluster: CanTellStatuses, state: str, within_s: float) -> bool
 
 
 async def serving(succeeded: Callable[[], int], within_s: float) -> bool:
-    """Wait until clients' operations succeed from now on; return False on timeout.
+    """Wait until new client operations succeed. Return False on timeout.
 
-    succeeded: returns the number of operations that have succeeded so far
+    succeeded: a function that returns the number of operations that have succeeded so far
     """
     now = asyncio.get_running_loop().time
     before = last = succeeded()

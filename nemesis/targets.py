@@ -29,15 +29,14 @@ class Chosen:
 async def choose_nodes(
     cluster: Cluster, target: str, pick: float, avoid: Sequence[Silence] = ANY_SILENCE, aim: str = ""
 ) -> Chosen:
-    """Choose nodes for the target "leader", "follower", "one", "majority" (of all nodes) or "all", among
-    those that no fault has paused or ended.
+    """Choose the nodes for a fault, among the nodes that no other fault has paused or ended.
 
-    pick: a drawn number from 0 up to 1 that decides between candidates, so that a replay chooses the same
-        nodes
-    aim:  the role or the node to choose from
+    target: "leader", "follower", "one", "majority" (of all nodes) or "all"
+    pick:   a random number in [0, 1) that selects among the candidates, so that a replay chooses the same nodes
+    aim:    the role or the node to choose from
 
-    Waits up to FREE_DEADLINE_S for nodes that another fault has silenced, then chooses none. If no leader is
-    known in time, `pick` decides, and the note says so.
+    If all candidates are paused or down, wait up to FREE_DEADLINE_S, and then choose no node. If no leader is found in
+    time, `pick` selects a node, and the result's note says so.
     """
     nodes = aimed_at(cluster, aim)
     if target in ("leader", "follower") and not (aim and len(nodes) == 1):
@@ -52,9 +51,9 @@ async def choose_nodes(
 
 
 async def find_leader(cluster: Cluster, among: Sequence[str] = ()) -> str | None:
-    """Wait for a leader that no fault has silenced; return None if there is none in time.
+    """Wait for a leader that no fault has paused or ended, and return it. Return None on timeout.
 
-    among: the nodes to prefer where several lead
+    among: the nodes to prefer if there are several leaders
     """
     silenced = in_force(cluster).silenced
 
@@ -101,7 +100,7 @@ def drawn_pair(nodes: Sequence[str], pick: float, touching: Sequence[str] = ()) 
 
 
 def aimed_at(cluster: Cluster, aim: str) -> tuple[str, ...]:
-    """Return the nodes of a role, or the node, worker or service of this name; all nodes for ""."""
+    """Return the processes that `aim` names: a role's nodes, or one node, worker or service. "" means all nodes."""
     if aim in cluster.workers or aim in cluster.services:
         return (aim,)
     return tuple(node for node in cluster.nodes if not aim or aim in (node, cluster.roles[node]))
@@ -112,7 +111,7 @@ def ends_of(links: Sequence[Link]) -> tuple[str, ...]:
 
 
 def links_touching(some: Sequence[str], nodes: Sequence[str]) -> tuple[Link, ...]:
-    """Return every directed link between two of the nodes that has an end at one of `some`."""
+    """Return the directed links between `nodes` that start or end at a node in `some`."""
     return tuple(link for link in links_among(nodes) if set(link) & set(some))
 
 

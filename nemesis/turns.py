@@ -33,10 +33,10 @@ BACK_MS, PAST_S = (4_000, 5_500), 3.5
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """One fault in a sequence of turns.
+    """One fault in the sequence that `Turns` produces.
 
-    least_s:    its minimum duration, even if it takes effect sooner
-    earliest_s: its earliest start, in seconds after the load began
+    least_s:    the fault's minimum duration, even if it takes effect sooner
+    earliest_s: the fault's earliest start, in seconds after the load began
     """
 
     inject: Step
@@ -60,17 +60,20 @@ class Turns:
         self._were_set_back: set[Pair] = set()
 
     def rounds(self) -> Iterator[list[str]]:
-        """Yield rounds of the fault kinds without end: the first in the given order, the others shuffled."""
+        """Yield the list of fault kinds for each round, forever. Every round after the first is shuffled."""
         yield list(self.words)
         while True:
             yield self._rng.sample(self.words, len(self.words))
 
     def is_long(self) -> bool:
-        """Decide at random whether a fault after the first round lasts as long as it would in a drawn schedule."""
+        """Decide at random whether a fault lasts for its full planned time, even if it takes effect sooner.
+
+        This choice applies only after the first round.
+        """
         return self._rng.random() < LONG_SHARE
 
     def next(self, word: str, *, long: bool) -> Turn:
-        """Return the next fault of a kind. long: it lasts as long as it would in a drawn schedule"""
+        """Return the next fault of the kind named `word`. If `long` is true, it lasts for its full planned time."""
         inject, heal = next(self._faults[word])
         return Turn(inject, min(heal.at_s - inject.at_s, self._longest_s) if long else 0.0)
 
@@ -78,7 +81,7 @@ class Turns:
         """Return the next two faults for a pair.
 
         faults: the nemesis of each of the two faults
-        long:   for each of them, whether it lasts as long as it would in a drawn schedule
+        long:   for each of the two faults, whether it lasts for its full planned time
         """
         halves = []
         for at, word in enumerate(pair[:2]):

@@ -1,7 +1,7 @@
-"""The account of coverage that every search keeps: each case that it knows of, and what became of it.
+"""The coverage record of a search, called its account. It lists each known case and whether the case was tried.
 
-A case is left out from the moment it is added, until the search says otherwise. A search that stops early, or
-forgets a case, therefore reports a gap. Whether it is complete, and whether it may pass, derive from the account.
+A case counts as untried until the search records a result for it. So a search that stops early, or forgets a case,
+reports a gap. The account determines whether the search is complete, and whether it may pass.
 """
 
 from __future__ import annotations
@@ -37,10 +37,11 @@ class Effect(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One case, or `size` cases under one name, of which `tried` were tried.
+    """The coverage of one case, or of a group of cases that share a name.
 
     unit:   what is counted, in the plural, such as "faults", "crash states" or "workloads"
-    reason: why the others were not tried
+    size:   the number of cases. tried: how many of them were tried
+    reason: why the other cases were not tried
     """
 
     unit: str
@@ -92,7 +93,7 @@ class Account:
         return iter(self._entries.values())
 
     def add(self, unit: str, case: object, size: int = 1, effect: Effect = Effect.INCOMPLETE) -> None:
-        """Register a case as not yet tried, unless it has an entry. `effect` applies if the search never reaches it."""
+        """Register a case as untried, unless it is already registered. `effect` applies if the case is never tried."""
         self._entries.setdefault((unit, str(case)), Entry(unit, str(case), size, effect=effect))
 
     def tried(self, unit: str, case: object, size: int | None = None) -> None:
@@ -101,7 +102,7 @@ class Account:
         self._put(Entry(unit, str(case), size, size, ""))
 
     def sampled(self, unit: str, case: object, tried: int, size: int, reason: str) -> None:
-        """Note that only some of the cases under one name were tried."""
+        """Record that only `tried` of the `size` cases in a group were tried."""
         self._put(Entry(unit, str(case), size, tried, reason))
 
     def leave_out(
@@ -149,7 +150,7 @@ class Account:
 
     @property
     def complete(self) -> bool:
-        """Tell whether something was tried, and no case is missing."""
+        """Return whether at least one case was tried, and the coverage has no gaps."""
         return any(it.tried for it in self) and not any(it.is_gap for it in self)
 
     def validity(self, unit: str, *, allow_gaps: bool = False) -> Validity:
@@ -160,7 +161,7 @@ class Account:
         return Validity.UNKNOWN if blocked and not allow_gaps else Validity.YES
 
     def gaps(self, *effects: Effect, most_named: int = 3) -> list[str]:
-        """Return a sentence for each reason why cases are missing. With `effects`, only gaps with those count."""
+        """Return one sentence for each reason why cases were not tried. If `effects` are given, omit all other gaps."""
         groups: dict[tuple[str, str], list[Entry]] = defaultdict(list)
         for entry in self:
             if entry.is_gap and (not effects or entry.effect in effects):

@@ -1,4 +1,4 @@
-"""The leaders and faults at the time of an anomaly, in words."""
+"""Describes which nodes were leaders and which faults were active at the time of an anomaly."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ _SEEN_WITHIN_NS = 1_000_000_000
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """The span of time in which data was lost.
+    """The time span in which data was lost.
 
     since:      what happened to the data at the start of the span: "last seen" or "written"
-    written_ns: when its write began, if it was seen later. A node with the only copy may still return the data long
-        after the fault that causes the loss
+    written_ns: when the write of the data began, if the data was read afterwards. The cause may lie before that read,
+        since a node with the only copy can still return the data long after the fault
     """
 
     start_ns: int
@@ -81,7 +81,10 @@ def _spans_crash(measured: Measured, calls: list[Call]) -> bool:
 
 
 def cause_since_ns(measured: Measured, loss: Loss) -> int:
-    """Return the earliest time to show for a loss: the write, or the last read if a fault began after that read."""
+    """Return the time from which a report looks for the cause of a data loss.
+
+    This is the last read of the data if a fault began between that read and the loss. Otherwise it is the write.
+    """
     began = any(loss.start_ns <= fault.inject_ns <= loss.end_ns for fault in measured.faults)
     return loss.start_ns if began or loss.written_ns is None else loss.written_ns
 
@@ -103,7 +106,7 @@ def _last_read_with(measured: Measured, write: Call, lacking: Call) -> Call | No
 
 
 def leaders(measured: Measured, ns: int) -> str:
-    """Name the leaders at a moment; "" if the system has none or the history does not tell."""
+    """Describe which nodes were leaders at time `ns`. Return "" if the system has no leaders, or none were recorded."""
     history = measured.history
     if not has_leaders(history) or not (history.events or history.observations):
         return ""
@@ -115,7 +118,7 @@ def leaders(measured: Measured, ns: int) -> str:
 
 
 def faults_at(measured: Measured, ns: int) -> str:
-    """Name the active faults at a moment, or else the last one before it."""
+    """Describe the faults that were active at time `ns`. If there were none, describe the most recent fault."""
     active = _overlapping(measured, ns, ns)
     return f"active faults: {'; '.join(_fault(measured, it) for it in active) or _none(measured, ns)}"
 

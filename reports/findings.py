@@ -1,4 +1,4 @@
-"""Findings: the anomalies of all checkers in order of time, with consequences folded under their cause."""
+"""Turns the anomalies of all checkers into findings, sorted by time. Consequences are grouped under their cause."""
 
 from __future__ import annotations
 
@@ -66,19 +66,19 @@ _OF_CLIENTS = frozenset(("committed-log", "at-most-once", "linearizability"))
 
 @dataclass(slots=True)
 class Finding:
-    """An anomaly that no earlier one explains.
+    """An anomaly that is not a consequence of an earlier anomaly.
 
-    number:       1 for the finding to read first
-    rule:         the broken rule, in words
-    time_ns, at:  when; None and "" if it has no single moment
-    nodes:        the nodes concerned
-    rows:         its operations and events, those that its message names first
-    context:      the leader and the active faults at that moment, or the faults during a loss, in words
-    consequences: the later anomalies that it may explain, of all checkers
-    name, holds:  of transactions, the anomaly's common name and the strongest model that holds, in words
-    loss:         of lost data, when it was lost
-    crash:        the fault at a crash point that most plausibly caused it
-    workload:     of several that share the run, the one in which it showed
+    number:       the position in the report, starting at 1
+    rule:         a description of the violated rule
+    time_ns, at:  the anomaly's time as a number and as text; None and "" if it has no single time
+    nodes:        the nodes involved
+    rows:         the anomaly's operations and events. The ones that its message mentions come first
+    context:      a description of the leader and the active faults at that time, or of the faults during a data loss
+    consequences: the later anomalies, from any checker, that this anomaly may have caused
+    name, holds:  for transactions, the anomaly's common name, and the strongest consistency model that still holds
+    loss:         for lost data, the time span in which it was lost
+    crash:        the fault at a crash point that most plausibly caused the anomaly
+    workload:     the workload that showed the anomaly, if the run has several
     """
 
     number: int
@@ -103,7 +103,7 @@ class Finding:
 
     @property
     def step(self) -> int | None:
-        """Return the number of the crash's step in the schedule."""
+        """Return the schedule's step number for the crash that probably caused the finding, or None."""
         return self.crash.step if self.crash else None
 
     def first_rows(self, most: int) -> list[Row]:
@@ -152,24 +152,26 @@ class Consequence:
 
 
 def find(measured: Measured, verdicts: Sequence[Verdict]) -> list[Finding]:
-    """Return the findings of all verdicts: broken safety rules first, each group in order of time."""
+    """Return the findings of all verdicts. Safety violations come first, and each group is sorted by time."""
     anomalies = [(verdict.checker, anomaly) for verdict in verdicts for anomaly in verdict.anomalies]
     source = {id(anomaly): verdict for verdict in verdicts for anomaly in verdict.anomalies}
     nodes_failed = any(_layer(*one) == 0 for one in anomalies)
 
     def explains(cause: _One, result: _One) -> bool:
-        """Return whether the cause explains the result.
+        """Return whether the anomaly `result` may be a consequence of the anomaly `cause`.
 
-        Findings about data never explain those of another workload. A stuck node is one finding for all workloads.
+        Anomalies in data never explain those of another workload. A stuck node is one finding for all workloads.
         """
         apart = source[id(cause[1])].workload != source[id(result[1])].workload and _layer(*result) < 2
         return not apart and _explains(cause, result, known_ns)
 
     def known_ns(one: _One) -> float:
-        """Return when an anomaly became visible. For one that clients saw, that is when its last operation completed.
+        """Return when an anomaly became visible. If clients saw it, this is when its last operation completed.
 
-        Three kinds sort last: a lost write, which may have been lost at any time after it completed; a stale answer to
-        the simulator's own reads; and, if nodes broke a rule, a contradiction to the log that they ended with.
+        Three kinds of anomaly get an infinite time, so that they sort last:
+        - a lost write, since it may have been lost at any time after it completed
+        - a stale answer to the simulator's own reads
+        - an operation that contradicts the nodes' final log, if the nodes also violated an internal rule
         """
         checker, anomaly = one
         if anomaly.kind == "stale-answer" and not anomaly.ops:
@@ -218,7 +220,7 @@ def _put_root_first(anomalies: list[_One]) -> None:
 
 
 def counted(verdicts: Sequence[Verdict]) -> int:
-    """Return the number of anomalies that the checkers found; each verdict lists only its first ones."""
+    """Return the total number of anomalies that the checkers found, including those that the verdicts do not list."""
     found = 0
     for verdict in verdicts:
         kinds = verdict.evidence.get("anomalies")
@@ -228,7 +230,7 @@ def counted(verdicts: Sequence[Verdict]) -> int:
 
 
 def _layer(checker: str, anomaly: Anomaly) -> int:
-    """Return 0 for a broken rule inside the nodes, 1 for an anomaly that clients see, and 2 for one of timing."""
+    """Classify an anomaly: 0 if it is internal to the nodes, 1 if clients can see it, and 2 if it is about timing."""
     if anomaly.kind == FAILED_CHECK:
         return 1
     if checker in _OF_TIME or anomaly.kind in _OF_TIME:
@@ -239,7 +241,11 @@ def _layer(checker: str, anomaly: Anomaly) -> int:
 
 
 def _explains(cause: _One, result: _One, known_ns: Callable[[_One], float]) -> bool:
-    """Return whether `cause` is a known root of `result`, or showed no later and in the same or a lower layer."""
+    """Return whether the anomaly `result` may be a consequence of the anomaly `cause`.
+
+    This is true if _ROOTS lists the kind of `cause` for the kind of `result`. It is also true if `cause` became
+    visible no later than `result`, and its `_layer` is the same or lower.
+    """
     if cause[0] != result[0] and FAILED_CHECK in (cause[1].kind, result[1].kind):
         return False  # nothing is known about what a user's check depends on
     if cause[1].kind in _ROOTS.get(result[1].kind, ()):
@@ -316,7 +322,7 @@ def _context(measured: Measured, ns: int, loss: Loss | None) -> str:
 
 
 def _moment(measured: Measured, anomaly: Anomaly) -> int | None:
-    """Return an anomaly's time, or else when the last of its operations started."""
+    """Return an anomaly's time. If it has none, return the start time of its last operation."""
     if anomaly.time_ns is not None:
         return anomaly.time_ns
     return max((call.invoke.time_ns for call in calls_named(measured, anomaly)), default=None)

@@ -1,4 +1,4 @@
-"""Transactions that break their consistency model: the anomaly's common name, and the model that still holds."""
+"""Describes transaction anomalies: their common names, and the consistency models that still hold."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def name_of(verdict: Verdict, anomaly: Anomaly) -> str:
 
 
 def what_holds(history: History, verdict: Verdict) -> str:
-    """Name the strongest models that hold for transactions that failed; "" if none is proven."""
+    """Describe the strongest consistency models that a failing history still satisfies; "" if none is proven."""
     kind = verdict.evidence.get("kind", "")
     if kind not in KINDS or not verdict.anomalies or len(history.ops) > _MOST_OPS:
         return ""

@@ -1,5 +1,7 @@
-"""A run in figures: its operations by outcome, their latency, and its time axis. The terminal and the page
-use the same figures."""
+"""The statistics of a run: its operations by outcome, their latency, and its time axis.
+
+The terminal and the HTML report use the same statistics.
+"""
 
 from __future__ import annotations
 
@@ -38,17 +40,17 @@ def _none() -> Numbers:
 
 @dataclass(frozen=True)
 class Measured:
-    """A history, paired up once. Times are nanoseconds of the run's clock.
+    """A history in which each invocation is paired with its completion. Times are nanoseconds on the run's clock.
 
-    start_ns, end_ns: the run's first and last moment, at least a millisecond apart
+    start_ns, end_ns: the start and end of the run, at least a millisecond apart
     timed:  whether the operations have times, not only an order
-    calls:  client operations, in order of invocation; of a long run only those that its report lists
+    calls:  the client operations, in order of invocation. For a long run, only those that its report lists
     table:  the times and outcomes of all calls
-    starts_ns, took_ns: when each call began, and how long it took; -1: it never completed
-    outcomes: each call's outcome, as a position in OUTCOMES
+    starts_ns, took_ns: when each call began, and how long it took; -1 if it never completed
+    outcomes: each call's outcome, as an index into OUTCOMES
     counts: the number of all calls by outcome; a call that never completed counts as info
-    faults: the nemesis' operations, in order of injection, named as reports show them, such as "kill:api"
-    problem: why the history cannot be paired up; None where it can. There are no calls or faults then
+    faults: the faults in order of injection, with the names that reports show, such as "kill:api"
+    problem: why invocations and completions cannot be paired, or None. If it is set, `calls` and `faults` are empty
     """
 
     history: History
@@ -70,7 +72,7 @@ class Measured:
 
     @cached_property
     def by_index(self) -> dict[int, Call]:
-        """Return each call by the index of its invocation, and by that of its completion."""
+        """Return {history index: call}. Each call is listed under both its invocation's and its completion's index."""
         found = {call.completion.index: call for call in self.calls if call.completion is not None}
         return found | {call.invoke.index: call for call in self.calls}
 
@@ -81,7 +83,7 @@ class Measured:
 
     @property
     def nodes(self) -> list[str]:
-        """Return the control-plane nodes in the harness' order, or else those with an event log."""
+        """Return the control-plane nodes in their recorded order. If none are recorded, use those with an event log."""
         return [str(node) for node in self.history.facts.get("nodes") or sorted(self.history.events)]
 
     @property
@@ -104,11 +106,11 @@ class Measured:
         return words.describe_call(call, most, own=self.own_workload)
 
     def at(self, ns: int) -> str:
-        """Return a moment on the run's own axis, such as "12.345 s"; "" without times."""
+        """Format a time as seconds since the run began, such as "12.345 s". Return "" if the history has no times."""
         return f"{(ns - self.start_ns) / 1e9:.3f} s" if self.timed else ""
 
     def took(self, ns: int) -> str:
-        """Return a duration, such as "12.3 ms"; "" without times."""
+        """Format a duration, such as "12.3 ms". Return "" if the history has no times."""
         return words.duration(ns) if self.timed else ""
 
 
@@ -156,7 +158,7 @@ def measure(history: History, time_zero_ns: int | None = None, verdicts: Sequenc
 
 
 def _faults(history: History) -> list[FaultWindow]:
-    """Return the faults that our nemesis recorded, or those that a reader of another format recognised."""
+    """Return the faults that Crosswind recorded or, for an imported history, the faults that the importer found."""
     found = history.facts.get("faults")
     if found is None:
         steps = [op.value for op in history.nemesis_ops if isinstance(op.value, dict)]
@@ -246,7 +248,7 @@ def completions(measured: Measured) -> Iterator[tuple[Numbers, Numbers, Numbers]
 
 
 def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, Numbers]:
-    """Return the end times and the latencies of the completed operations. Very many are sampled evenly.
+    """Return the end times and latencies of the completed operations. If there are very many, return an even sample.
 
     outcome: include only the operations with this outcome
     """
@@ -262,7 +264,7 @@ def completed(measured: Measured, outcome: str | None = None) -> tuple[Numbers, 
 
 
 def bins(measured: Measured, width_ns: int) -> list[Bin]:
-    """Cut the run into stretches of width_ns; the last one may be shorter."""
+    """Divide the run into intervals of `width_ns`, and return their statistics. The last interval may be shorter."""
     edges = [*range(measured.start_ns, measured.end_ns, width_ns), measured.end_ns]
     # What completes in the last moment belongs to the last stretch.
     limits = [*edges[:-1], measured.end_ns + 1]
@@ -294,8 +296,7 @@ def percentile(ordered: Sequence[int] | Numbers, per_cent: float) -> int:
 
 
 def nice_width_ns(duration_ns: int, most: int) -> int:
-    """Return the shortest of 0.1 s, 0.2 s, 0.5 s, 1 s … that cuts a duration into at most `most`
-    stretches."""
+    """Return the smallest round width (0.1 s, 0.2 s, 0.5 s, 1 s …) that divides a duration into at most `most` bins."""
     size_ns = 100_000_000
     while True:
         for factor in (1, 2, 5):

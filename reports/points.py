@@ -17,7 +17,7 @@ _MOST_ROWS = 500
 
 
 def blamed(faults: Sequence[FaultWindow], since_ns: int, until_ns: int, *, lost: bool) -> FaultWindow | None:
-    """Return the crash at a point that most plausibly caused an anomaly; None if another fault is more plausible.
+    """Return the fault that most plausibly caused an anomaly, if it is a crash at a crash point. Otherwise return None.
 
     Among the restarts between the anomaly's operations, choose the one that hit the most nodes. If several did, choose
     the first for lost data, and otherwise the last. Without such a restart, choose the last fault before the anomaly.
@@ -58,7 +58,7 @@ def section(history: History) -> Markup:
 
 
 def table(rows: Iterable[Row]) -> Markup:
-    """Return the table of the points, those that were tried first."""
+    """Return an HTML table of the crash points. The points that were tried come first."""
     order = {phase: at for at, phase in enumerate(PHASES)}
     rows = sorted(rows, key=lambda row: (not row["tried"], order.get(row["phase"], len(order))))
     if not rows:

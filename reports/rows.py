@@ -24,9 +24,9 @@ _MOST_OF_NAME = 48
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """An operation or event of an anomaly, as texts.
+    """One operation or event of an anomaly, formatted for display.
 
-    kind: an operation's outcome, "event", or "before" for an earlier change of a node that gives context
+    kind: the outcome of an operation, "event" for an event, or "before" for an earlier event that is shown as context
     """
 
     start_ns: int
@@ -41,12 +41,12 @@ class Row:
 
 
 def time_of(anomaly: Anomaly) -> float:
-    """Return an anomaly's time; one without a time sorts last."""
+    """Return an anomaly's time as a sort key. If it has no time, return infinity."""
     return float("inf") if anomaly.time_ns is None else anomaly.time_ns
 
 
 def deletions(measured: Measured, anomaly: Anomaly, ns: int) -> list[Row]:
-    """Return rows for the events, shortly before an anomaly, in which nodes deleted the entry that it is about."""
+    """Return rows for the events in which nodes deleted the anomaly's log entry shortly before the anomaly."""
     index = next(iter(log_indices(anomaly)), 0)
     held, found = set(), []
     for event in measured.events if index else ():
@@ -134,12 +134,12 @@ def rows_of(measured: Measured, anomaly: Anomaly) -> list[Row]:
 
 
 def _terms(text: str) -> set[str]:
-    """Return the words and numbers of a text, to tell which events it describes."""
+    """Return the words and numbers in a text. They are used to match a message with the events that it describes."""
     return set(re.findall(r"[a-z]{4,}|\d+", text.lower()))
 
 
 def _missed(measured: Measured, anomaly: Anomaly) -> list[Event]:
-    """Return the first commit of an entry that a stale answer did not show."""
+    """Return the first event that committed the log entry which is missing from a stale answer."""
     last = max(log_indices(anomaly), default=0)
     commits = (event for event in measured.events if event.get("event") == "commit")
     return [event for event in commits if event.get("index", 0) >= last][:1]
@@ -183,7 +183,7 @@ def calls_named(measured: Measured, anomaly: Anomaly) -> list[Call]:
 
 
 def call_row(measured: Measured, call: Call) -> Row:
-    """Put an operation into a row."""
+    """Format an operation as a `Row`."""
     op, done = call.invoke, call.completion
     node = (done.node if done is not None else None) or op.node
     return Row(

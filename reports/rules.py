@@ -1,4 +1,4 @@
-"""The rules that anomalies break, in words."""
+"""Descriptions of the rules that anomalies violate."""
 
 from __future__ import annotations
 

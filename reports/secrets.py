@@ -121,7 +121,7 @@ def learn(system: object = None) -> None:
 
 
 def learn_settings(settings: Mapping[str, object]) -> None:
-    """Hide the secrets among settings, such as those that a node is started with, for the rest of this process."""
+    """Register the secrets in `settings`, such as a node's settings. They stay hidden until this process exits."""
     known().add(_values_of(settings))
 
 
@@ -154,7 +154,10 @@ def _stars(secret: str) -> str:
 
 
 def _is_evidence(found: re.Match[str]) -> bool:
-    """Return whether a match is not a secret: an ambiguous name followed by a number, a short value or a sentence."""
+    """Return whether a match of a secret pattern is a false positive.
+
+    This is the case if the name is ambiguous, and is followed by a number, a short value or a sentence.
+    """
     if not found.groupdict().get("ambiguous"):
         return False
     last = found.lastindex or 0
@@ -167,7 +170,7 @@ def _is_evidence(found: re.Match[str]) -> bool:
 
 
 def _values_of(settings: Mapping[str, object]) -> Iterator[str]:
-    """Yield the secrets among settings: as they are, and as a URL, JSON and Python spell them."""
+    """Yield each secret value in `settings`, both unchanged and escaped for URLs, JSON and Python."""
     for name, value in settings.items():
         if name == "env" and isinstance(value, Mapping):
             yield from _values_of(value)

@@ -33,19 +33,21 @@ class Span:
 
 
 def nodes_of(history: History) -> list[str]:
-    """Return the control-plane nodes in the harness' order, or else those with an event log."""
+    """Return the control-plane nodes in their recorded order. If none are recorded, use those with an event log."""
     return list(history.facts.get("nodes") or sorted(history.events))
 
 
 def workers_of(history: History) -> list[str]:
-    """Return the workers in the harness' order, or else those that the leader knew."""
+    """Return the workers in their recorded order. If none are recorded, use the workers that the leader reported."""
     known = {str(worker) for state in history.worker_states for worker in state.get("workers", {})}
     return list(history.facts.get("workers") or sorted(known))
 
 
 def leaderships(history: History) -> list[Leadership]:
-    """Return every time that a node became leader, in order of time: from the event logs, or else as the
-    harness saw it."""
+    """Return one record for each time that a node became leader, sorted by time.
+
+    The records come from the event logs. If there are no event logs, they come from the harness' observations.
+    """
     if not history.events:
         return observed(history)
     return [
@@ -62,8 +64,10 @@ def leader_changes(history: History) -> int:
 
 
 def role_spans(measured: Measured, node: str) -> list[Span]:
-    """Return the node's roles in order of time until the run's end, with a `down` span while it did not
-    run. Without event logs these are the roles that the harness saw."""
+    """Return the time spans of a node's roles, in order, until the end of the run. Downtime has the state `down`.
+
+    If there are no event logs, the roles come from the harness' observations.
+    """
     if not measured.history.events:
         return _seen_roles(measured, node)
     spans: list[Span] = []
@@ -82,7 +86,7 @@ def role_spans(measured: Measured, node: str) -> list[Span]:
 
 
 def leaders_at(measured: Measured, ns: int) -> list[tuple[str, Span]]:
-    """Return the nodes that lead at a moment, each with its time as leader."""
+    """Return (node, time span as leader) for each node that is a leader at time `ns`."""
     return [
         (node, span)
         for node in measured.nodes
@@ -92,8 +96,11 @@ def leaders_at(measured: Measured, ns: int) -> list[tuple[str, Span]]:
 
 
 def _seen_roles(measured: Measured, node: str) -> list[Span]:
-    """Return the roles that the harness saw. A node whose process ended is down until it answers again, and one that is
-    paused keeps its role. For any other time without an answer there is no span."""
+    """Return the time spans of a node's roles, as the harness observed them.
+
+    A node whose process has ended counts as down until it answers again. A paused node keeps its role. Any other
+    period in which the node did not answer has no span.
+    """
     seen = measured.history.observations
     led = has_leaders(measured.history)  # older runs call nodes followers even without leaders
     roles = {said["time_ns"]: str(said["role"]) if led else "up" for said in seen if said["node"] == node}
@@ -125,7 +132,7 @@ def _seen_roles(measured: Measured, node: str) -> list[Span]:
 
 
 def _within(moments: list[int], spans: list[tuple[int, int]]) -> set[int]:
-    """Return those of the sorted moments that lie in a span."""
+    """Return the times in `moments` that fall within one of the spans. `moments` must be sorted."""
     return {
         ns
         for since, until in spans
@@ -146,10 +153,11 @@ def _roles(boot: list[_Event], end_ns: int) -> Iterator[Span]:
 
 
 def _went_down_ns(measured: Measured, node: str, boot: list[_Event], next_ns: int | None) -> int | None:
-    """Return when a boot ended; None if it ran until the run's end.
+    """Return when the process that logged the events in `boot` ended; None if it ran until the end of the run.
 
-    A killed process writes nothing, so the time is that of the fault or of the exit that the harness
-    recorded, or else of the boot's last event if there is a next boot."""
+    A killed process logs nothing, so use the time of the fault or exit that the harness recorded. If there is no such
+    record but the node started again, use the time of the last event in `boot`.
+    """
     ends = [w.inject_ns for w in measured.faults if state_of(w, node) == "down"]
     ends += [exit_["time_ns"] for exit_ in measured.history.facts.get("exits") or [] if exit_["node"] == node]
     ends = [ns for ns in ends if boot[0]["time_ns"] <= ns and (next_ns is None or ns < next_ns)]
@@ -160,8 +168,10 @@ def _went_down_ns(measured: Measured, node: str, boot: list[_Event], next_ns: in
 
 
 def state_of(window: FaultWindow, node: str) -> str | None:
-    """Return a process' state during a fault, by the fault's evidence: `down`, `paused` or `touched`; None
-    if the fault did not hit it."""
+    """Return a process' state during a fault, according to the fault's evidence.
+
+    The state is "down", "paused", or "touched" for any other effect. Return None if the fault did not hit the process.
+    """
     facts = _facts_of(window.evidence, node)
     if any(said.get("gone") for said in facts):
         return "down"
@@ -171,7 +181,7 @@ def state_of(window: FaultWindow, node: str) -> str | None:
 
 
 def _facts_of(evidence: dict[str, Any], node: str) -> list[dict[str, Any]]:
-    """Return the evidence about a process, at the top level or one level below."""
+    """Return the entries for `node` in a fault's evidence, from the top-level dict and the dicts directly in it."""
     places = [evidence, *(place for place in evidence.values() if isinstance(place, dict))]
     return [place[node] for place in places if isinstance(place.get(node), dict)]
 

@@ -40,8 +40,10 @@ def number(value: float) -> str:
 
 
 def figure(name: str, value: Any) -> tuple[str, str]:
-    """Return a named JSON value as (name, text) with its unit in the text: ("bound", "15 s") for bound_s =
-    15."""
+    """Format a named JSON value as (label, text), moving the unit from the name to the text.
+
+    For example, the name "bound_s" with the value 15 becomes ("bound", "15 s").
+    """
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         return name.replace("_", " "), compact(value)
     if name.endswith("_ns"):
@@ -85,7 +87,7 @@ def _escape(character: str) -> str:
 
 
 def compact(value: Any) -> str:
-    """Return a JSON value on one line, without the middle of a long list and the end of a long text."""
+    """Format a JSON value on one line. Long lists are shortened in the middle, and long strings at the end."""
     return shorten(_compact(value))
 
 
@@ -127,14 +129,14 @@ def _start(text: str, most: int) -> str:
 
 
 def without_middle(text: str, most: int) -> str:
-    """Return a text on one line; one that is longer than `most` loses its middle."""
+    """Return a text on one line. If it is longer than `most` characters, replace its middle with an ellipsis."""
     text = visible(text)
     half = (most - 1) // 2
     return text if len(text) <= most else f"{text[: most - 1 - half]}…{text[-half:]}"
 
 
 def readable(message: str) -> str:
-    """Return a checker's message with long values shortened in their middle, so that its words stay."""
+    """Shorten the long values in a checker's message, so that the words around them stay visible."""
     message = _LONG_WORD.sub(
         lambda found: f"{found[0][:40]}… {len(found[0]) - 60:,} characters …{found[0][-20:]}", hide(message)
     )
@@ -145,12 +147,15 @@ def readable(message: str) -> str:
 
 
 def describe_call(call: Call, most: int = _TEXT_LIMIT, *, own: bool = False) -> str:
-    """Describe an operation, such as "append 41 to k3" or "read k3 → [40, 41]". own: of a user's own workload"""
+    """Describe an operation, such as "append 41 to k3" or "read k3 → [40, 41]".
+
+    own: whether the operation belongs to a user-defined workload
+    """
     return shorten(_own(call, most) if own else _described(call), most)
 
 
 def _own(call: Call, most: int) -> str:
-    """Describe a user's operation, such as "pay 17 → true". Its completion repeats the argument before the result."""
+    """Describe a user-defined operation, such as "pay 17 → true". Its completion's value may be [argument, result]."""
     f, asked, done = call.invoke.f, call.invoke.value, call.completion
     said = f if asked is None else f"{f} {_compact(asked)}"
     if done is None or done.type != "ok" or done.value == asked:
@@ -269,7 +274,7 @@ def _applied(event: dict[str, Any]) -> str:
 
 
 def command(event: dict[str, Any]) -> str:
-    """Name an apply event's command, such as "append 5 to k0"; "" if it is not a client's."""
+    """Describe the command in an "apply" event, such as "append 5 to k0". Return "" if it is not a client's command."""
     try:
         said = json.loads(event["command"])
         return f"{said['op']} {said['value']} to {said['key']}"
@@ -298,7 +303,7 @@ _SENTENCES: dict[str, Callable[[dict[str, Any]], str]] = {
 
 
 def headline(validity: Validity, verdicts: Sequence[Verdict], covered: str, status: str) -> str:
-    """Summarise a run without an anomaly in one sentence. `covered`: its coverage, for a run that passed."""
+    """Summarise a run that has no anomaly in one sentence. covered: describes what the run tested; used if it passed"""
     decisive = [verdict for verdict in verdicts if verdict.valid is validity]
     if not verdicts:
         crashed = status.partition("crashed: ")[2]

@@ -144,7 +144,7 @@ class Description:
 
     @property
     def max_value_bytes(self) -> object:
-        """Return the size of the largest text that the Client declares it can store, or 0.
+        """Return the maximum value size in bytes that the Client class declares, or 0 if it declares none.
 
         A subclass that overrides `read`, `write` or `cas` must declare the size again.
         """
@@ -164,7 +164,7 @@ class Description:
         return _kind(self.source)
 
     def owner(self, name: str) -> type | None:
-        """Return the nearest class that defines an attribute; None if there is none."""
+        """Return the first class in the method resolution order that defines the attribute `name`, or None."""
         return next((it for it in self.kind.__mro__ if name in vars(it)), None)
 
     def is_set_on_object(self, name: str) -> bool:
@@ -200,7 +200,7 @@ def lacks(name: str) -> bool:
 
 
 def is_package(name: str) -> bool:
-    """Return whether this Python can import a name."""
+    """Return whether `name` is a package or module that the current Python interpreter can import."""
     return name.isidentifier() and (spec := find_spec(name)) is not None and spec.origin is not None
 
 

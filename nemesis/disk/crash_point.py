@@ -1,4 +1,4 @@
-"""Crashes nodes at their disk calls, starting with the least tried call. The next crash follows once the system serves.
+"""Crashes nodes at their disk calls, the least tried call first. Between crashes, it waits for the system to recover.
 
 Frequent crashes could keep a system from doing work that it does only rarely. So once all known crash points have been
 tried, every fifth crash under load is followed by a quiet period of 5 to 40 s. In that period, nodes crash only at rare
@@ -64,7 +64,7 @@ _IN_HUNTS = {
 class CrashPoint(BaseNemesis):
     """The nemesis that crashes nodes at their disk calls.
 
-    harm: the only kind of crash that it causes; "": all kinds
+    harm: the only kind of crash to inject, or "" to inject all kinds
     """
 
     needs = frozenset({"kill", "pause", "power", "points"})

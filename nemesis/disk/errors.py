@@ -26,7 +26,7 @@ REFUSING = {"errors": "failed", "full": "was full"}
 
 
 class _HasDisks(CanHarmDisks, CanHarmFiles, Protocol):
-    """Both protocols for disk faults. A cluster implements one; `target_needs` says which one each target needs."""
+    """The two protocols for disk faults. A cluster implements one, and `target_needs` says which one a target needs."""
 
 
 # Returns facts, complaints and the proof.
@@ -144,13 +144,13 @@ def _was_refused(step: Step, begun: Evidence, killed: Facts, mended: Facts, star
 
 
 async def _fail(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, list[str], str]:
-    """Make a sync fail. A node that cannot write its log must end."""
+    """Make one of the node's syncs fail. The node is expected to exit, since it cannot write its log."""
     facts = await cluster.fail_sync(node)
     return {"ended": facts}, not_gone(facts, [node]), f"a sync of {node} failed, and it ended"
 
 
 async def _flip(cluster: CanHarmDisks, step: Step, node: str) -> tuple[Facts, list[str], str]:
-    """Flip a bit in a killed node's log or snapshot. The proof is that the node refuses to start from it."""
+    """Kill a node and flip a bit in its log or snapshot. The fault is proven if the node then refuses to start."""
     gone = await cluster.kill([node], lose_unsynced=False)
     flipped = await cluster.flip_bit(node, step.options["pick"])
     frame = flipped.get(node, {}).get("frame")

@@ -26,7 +26,7 @@ SERVE_S = 0.5
 
 class KnowsDamage(Cluster, Protocol):
     def damaged_nodes(self) -> set[str]:
-        """Return the nodes whose files a fault has damaged or deleted. They may end by themselves."""
+        """Return the nodes whose files a fault has damaged or deleted. These nodes are allowed to exit."""
 
 
 class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
@@ -38,15 +38,16 @@ class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
         """Start nodes, without waiting until they are ready."""
 
     async def keep_damage(self, node: str) -> Facts:
-        """Wait until the node answers. If it refuses, undo the last damage where possible, and start it again.
-        Facts: {"was_read": bool, "refused": bool, "runs": bool}."""
+        """Wait until the node answers. If it refuses to start, undo the last damage where possible, and restart it.
+        Facts: {"was_read": bool, "refused": bool, "runs": bool}.
+        """
 
 
 @dataclass(slots=True)
 class Damage:
     """The state of one step that damages a node's files.
 
-    down: the other nodes that the step has taken down. begun: those of them that it has started again
+    down: the other nodes that the step has taken down. begun: the nodes in `down` that the step has restarted
     """
 
     node: str
@@ -60,7 +61,7 @@ def has_minority(cluster: CanDamage, aim: str) -> bool:
 
 
 def candidates(cluster: KnowsDamage, aim: str) -> list[str]:
-    """Return the nodes that may be damaged while the damaged nodes of each role remain a minority."""
+    """Return the nodes that may be damaged next. In each role, the damaged nodes must remain a minority."""
     damaged = cluster.damaged_nodes()
     return [
         node

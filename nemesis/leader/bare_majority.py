@@ -1,5 +1,7 @@
-"""Kills all nodes while an isolated, deposed leader has entries that no other node has. Then a bare
-majority starts again, and must make progress although its logs differ."""
+"""Kills all nodes while an isolated former leader has log entries that no other node has.
+
+Then a bare majority restarts, and must make progress although the logs of its nodes differ.
+"""
 
 from __future__ import annotations
 

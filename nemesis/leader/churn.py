@@ -38,7 +38,7 @@ class CanChurn(CanCut, CanTellElections, Protocol):
 class _Churn:
     """The state of one step.
 
-    cuts: {term: the links of its leader that are cut now}. cut_off: the isolated leader of each term
+    cuts: {term: the links of that term's leader that are currently cut}. cut_off: the isolated leader of each term
     """
 
     following: asyncio.Task[None] | None = None
@@ -86,7 +86,7 @@ def _options(rng: Random) -> dict[str, int]:
 
 
 async def _follow(cluster: CanChurn, step: Step, churn: _Churn, begun: asyncio.Event) -> None:
-    """Isolate one leader after another, each for as long as the step says."""
+    """Isolate each newly elected leader, for the duration given in the step's options."""
     after_s, for_s = step.options["after_ms"] / 1e3, step.options["for_ms"] / 1e3
     last = 0
     while True:

@@ -41,7 +41,9 @@ class CanHoldAnswers(CanHold, CanCut, CanTellElections, Protocol):
 class _Held:
     """The state of one step.
 
-    to: the links to the leader. of: the links from it. facts: about the acknowledgements, once they are released
+    to:    the links to the leader
+    of:    the links from the leader
+    facts: what the cluster reported when it released the acknowledgements
     """
 
     node: str

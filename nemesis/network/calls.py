@@ -1,4 +1,4 @@
-"""The links on which clients and nodes call servers: what the faults of single connections have in common."""
+"""Helpers for the faults that affect single connections from clients or nodes to servers."""
 
 from __future__ import annotations
 

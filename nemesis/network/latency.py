@@ -112,7 +112,7 @@ class Latency(BaseNemesis):
 
 
 async def _select(cluster: CanDelay, step: Step) -> tuple[tuple[str, ...], tuple[Link, ...], str]:
-    """Return (nodes, links in both directions, note) of a step's target."""
+    """Choose what a step delays. Return the nodes, the links in both directions, and a note for the evidence."""
     if step.links:
         return ends_of(step.links), step.links, ""
     everyone, pick = tuple(cluster.nodes), step.options["pick"]

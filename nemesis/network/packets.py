@@ -41,12 +41,12 @@ class _Harm:
 
 @dataclass(frozen=True)
 class PacketNemesis:
-    """One kind of disturbance.
+    """A nemesis for one kind of packet fault, such as loss.
 
-    needed:  the capability that it needs
-    how:     its name in CanShape.shape, and the name of the option that holds the amount
-    counted: the name of its count in the facts of CanShape
-    draws:   the smallest and the largest amount
+    needed:  the capability that the cluster must support
+    how:     the fault's name in CanShape.shape. The option that holds the amount has the same name
+    counted: the key in the facts of CanShape that counts the affected packets
+    draws:   the smallest and the largest amount to draw
     """
 
     name: str

@@ -73,9 +73,9 @@ LENGTHS: tuple[Length, ...] = ((2, SHORTEST_S, 1.0), (7, 1.0, 1.8), (2, 1.8, 2.8
 class _Cut:
     """The state of one partition.
 
-    links:    the links that are cut. may_be_quiet: those of them that may have no traffic to hold back
-    silenced: lists the nodes that another fault has paused or ended at any time since the cut
-    down:     lists only those that it has ended
+    links:    the links that are cut. may_be_quiet: the cut links that may have no traffic to hold back
+    silenced: a function that lists the nodes that another fault has paused or ended at any time since the cut
+    down:     like `silenced`, but without the nodes that were only paused
     """
 
     nodes: tuple[str, ...]
@@ -196,7 +196,7 @@ def _shuffled(nodes: Sequence[str], first: str, pick: float) -> tuple[str, ...]:
 
 
 async def _without_leader(cluster: CanCut, links: Sequence[Link]) -> tuple[Link, ...]:
-    """Return the links between followers, which have no messages for each other until one is a candidate."""
+    """Return the links between followers. These links carry no messages until a follower starts an election."""
     leader = await find_leader(cluster)
     return tuple(link for link in links if leader not in link)
 
@@ -228,11 +228,11 @@ async def _evidence(cluster: CanCut, step: Step, cut: _Cut, facts: Facts) -> Evi
 
 
 async def _open_ways(cluster: CanCut, cut: _Cut, facts: Facts) -> list[Link]:
-    """Return the links that must still carry messages in the direction that was not cut.
+    """Return the links that must still carry messages during a one-way cut, in the direction that is not cut.
 
     A node that cannot send still receives from the current leader, but not from followers. A node that cannot
-    receive keeps requesting votes from everyone. If no other node leads, some node requests votes: then the
-    link with the most recent message must be alive.
+    receive keeps requesting votes from all peers. If no node outside the cut is the leader, some node must be
+    requesting votes. In that case, return only the link with the most recent message.
     """
     silenced = cut.silenced()
     ways = [(dst, src) for src, dst in cut.links if src not in silenced and dst not in silenced]

@@ -107,9 +107,9 @@ class Membership(BaseNemesis):
 
 
 class MembershipInPartition(Membership):
-    """A membership change while the leader is cut off with the largest possible minority.
+    """A membership change during a partition that puts the leader in the largest possible minority.
 
-    The target names the side of the partition that has the node to remove.
+    The target says which side of the partition contains the node to remove.
     """
 
     name = "membership-partition"
@@ -203,7 +203,7 @@ def _disturbed(cluster: Cluster, step: Step) -> Callable[[], bool]:
 
 
 def _not_removed(facts: Facts, nodes: Sequence[str]) -> list[str]:
-    """Complain unless the node was listed as a member before, and none of the others lists it now."""
+    """Return complaints unless the node was a member before, has exited, and is now in no other node's member list."""
     ((node, said),) = facts.items()
     was_member = any(node in listed for listed in said["before"].values())
     return [
@@ -214,7 +214,7 @@ def _not_removed(facts: Facts, nodes: Sequence[str]) -> list[str]:
 
 
 def _not_added(facts: Facts, nodes: Sequence[str]) -> list[str]:
-    """Complain about nodes that are missing in a member's list."""
+    """Return a complaint for each member list that lacks one of the nodes."""
     return [
         f"{other} does not list {node}"
         for said in facts.values()

@@ -1,4 +1,4 @@
-"""The argument `restart` of maintenance actions and of users' own faults."""
+"""The `restart` function that is passed to maintenance actions and to user-defined faults."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ class NotRestarted(Exception):
 
 
 class Restart:
-    """The `restart` function that one call of a user's method gets.
+    """The `restart` function that is passed to a user's method. Each call of the method gets its own instance.
 
-    restarted: the nodes that it has restarted so far, with one entry for each restart
+    restarted: the nodes that were restarted so far, with one entry for each restart
     """
 
     def __init__(self, cluster: CanCall, step: int = -1) -> None:

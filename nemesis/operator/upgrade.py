@@ -40,7 +40,7 @@ class CanUpgrade(CanKill, Protocol):
 
     def version(self, node: str) -> str: ...
     def set_version(self, node: str, version: str) -> None:
-        """Make this the version of the node's next starts."""
+        """Set the version that the node runs from its next start on."""
 
     def can_downgrade(self, node: str) -> bool:
         """Return whether the system allows this node to return to its previous version now."""
@@ -154,7 +154,10 @@ class Upgrade(BaseNemesis):
 
 
 def _due(cluster: CanUpgrade, aim: str, way: int) -> list[str]:
-    """Return the nodes that may change version next: those furthest behind, so that none gets two versions ahead."""
+    """Return the nodes that may change their version next.
+
+    These are the nodes that are furthest behind, so that no node gets two versions ahead of another.
+    """
     places = {
         node: cluster.versions[node].index(cluster.version(node))
         for node in aimed_at(cluster, aim)

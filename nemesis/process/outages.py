@@ -1,4 +1,4 @@
-"""Ends or pauses processes for a while: what kill, stop, cloud, pause and services have in common."""
+"""Helpers that stop or pause processes temporarily, shared by the faults kill, stop, cloud, pause and services."""
 
 from __future__ import annotations
 
@@ -69,7 +69,10 @@ async def take_down(
     doubt: Doubt = not_gone,
     tell: Tell = lambda facts: "",
 ) -> Evidence:
-    """End the chosen nodes. how: "killed", "stopped" or "without power", for the evidence."""
+    """Take the chosen nodes down by calling `end`, and return the evidence.
+
+    how: the wording for the evidence: "killed", "stopped" or "without power"
+    """
     nodes = chosen.nodes
     if not nodes:
         return no_target(step.target, chosen.note)

@@ -27,7 +27,7 @@ class CanHarmServices(CanKill, CanPause, Protocol):
 
 @dataclass(frozen=True)
 class ServiceNemesis:
-    """Faults of one service. carries_links: all traffic between clouds goes through it."""
+    """The nemesis for one service. carries_links: whether all traffic between clouds passes through the service"""
 
     name: str
     carries_links: bool

@@ -29,7 +29,10 @@ class CanThrottle(Cluster, Protocol):
     """
 
     async def slow_down(self, node: str, share: float) -> Facts:
-        """Let a node run for this share of the time, also after a restart. Return when that shows, or after 2 s."""
+        """Let the node run only for the fraction `share` of the time. The limit also applies after a restart.
+
+        Return when the limit has taken effect, or after 2 s.
+        """
 
     async def speed_up(self, node: str) -> Facts:
         """Remove the node's CPU limit. A node that another fault has paused stays paused."""

@@ -90,9 +90,9 @@ def diagram(messages: Sequence[Message], unit: str = "exchange", roles: Sequence
 
 
 def _idle(messages: Sequence[Message]) -> set[int]:
-    """Return the exchanges that only repeat a poll.
+    """Return the exchanges that only repeat an earlier polling request.
 
-    The first one of each name after a fault is not among them, since it shows that polling continues.
+    After a fault, the first repeat of each request is not returned, since it shows that polling continues.
     """
     idle, since_fault = set(), None
     for it in messages:

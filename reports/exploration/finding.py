@@ -16,7 +16,7 @@ class Rule(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A row that differs, beside the one that was expected. Secrets are hidden in both."""
+    """A row with unexpected contents, together with the expected row. Secrets are hidden in both."""
 
     said: str
     found: str
@@ -25,11 +25,12 @@ class Row:
 
 @dataclass(slots=True)
 class Finding:
-    """A broken rule.
+    """A violation of a rule.
 
-    subject: the name of the case, or for `alive` the link. tables: those that differ
-    kind:    tells defects of the same rule and tables apart, such as "missing" and "doubled"
-    trials:  the names of the trials that show it. command: the shell line that repeats the first of them
+    subject: the name of the case. For the rule `alive`, the name of the link
+    tables:  the tables with unexpected contents
+    kind:    distinguishes defects that have the same rule and tables, such as "missing" and "doubled"
+    trials:  the names of the trials that show the defect. command: the shell command that repeats the first trial
     """
 
     rule: Rule
@@ -45,9 +46,9 @@ class Finding:
 
     @property
     def names(self) -> list[str]:
-        """Return the names of the finding, one for each table that differs.
+        """Return the names of the finding, one for each table with unexpected contents.
 
-        The user can mark the finding as known by any of these names, since the first table depends on the trials run.
+        The user can mark the finding as known by any of these names. Which table comes first depends on the trials.
         """
         return [
             ":".join(filter(None, (self.rule, self.subject, table, self.kind)))

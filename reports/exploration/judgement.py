@@ -45,8 +45,8 @@ _ORDERS = (
 class CaseResult:
     """The result for one action under faults, or for one race.
 
-    changes: the tables that it changes without faults
-    problem: why it is unknown or vacuous
+    changes: the tables that the case changes when no fault is injected
+    problem: why the verdict is unknown or vacuous
     """
 
     name: str
@@ -59,11 +59,11 @@ class CaseResult:
 
 @dataclass(repr=False)
 class Judgement(Exploration):
-    """All trials of some cases, judged by the contents of the stores.
+    """The result of an exploration that judges each trial by the contents of the system's data stores.
 
-    notes:       the differences that were excused, and other remarks
+    notes:       the differences that were tolerated, and other remarks
     masks:       the values that vary from run to run
-    is_recorded: whether a recording chose the cases. Then a case that changes nothing is not the user's mistake
+    is_recorded: whether the cases come from a recording. If so, a case that changes no data is not the user's mistake
     """
 
     cases: list[CaseResult] = field(default_factory=list)
@@ -76,7 +76,7 @@ class Judgement(Exploration):
         return "\n".join([headline(self), *(f"{it.name}: {it.sentence}" for it in self.new_findings)])
 
     def add(self, trial: Trial, command: str, known: Collection[str]) -> Finding | None:
-        """Add a trial. Return its finding, if no earlier trial had that defect."""
+        """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
         self.trials.append(trial)
         self.note(*trial.excused)
         if trial.outcome is not Outcome.FAIL or not (found := trial.finding):
@@ -106,7 +106,7 @@ class Judgement(Exploration):
 
     @property
     def failures(self) -> list[Trial]:
-        """Return the failed trials of the findings that are not marked as known."""
+        """Return the failed trials, except for those whose finding is marked as known."""
         names = {name for it in self.new_findings for name in it.trials}
         return [it for it in self.having(Outcome.FAIL) if f"{it.case}: {it.name}" in names]
 
@@ -175,14 +175,14 @@ def _untried(result: Judgement) -> str:
 
 
 def case_line(case: CaseResult) -> str:
-    """Return what a case changes, and how it has ended."""
+    """Return a summary line for a case: its number of trials and the tables it changes, or why it was not judged."""
     if case.problem:
         return f"{case.name}: {case.validity.value}: {case.problem}"
     return f"{case.name}: {count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
 
 
 def finding_lines(result: Judgement, finding: Finding) -> list[str]:
-    """Return a finding with its rows, the exchanges that led to it, and the line that repeats it."""
+    """Format a finding as lines: the wrong rows, the exchanges that led to it, and the command that reproduces it."""
     lines = []
     for row in finding.rows[:_MOST_ROWS]:
         lines += [
@@ -225,7 +225,7 @@ def _exchanges(trial: Trial) -> list[str]:
 
 
 def merged(result: Judgement) -> list[str]:
-    """Return a sentence for each reason why cases needed no trial."""
+    """Return sentences that say how many cases were skipped as unnecessary, and why."""
     sizes: dict[tuple[str, str], int] = {}
     for it in result.account:
         if it.effect is Effect.NONE and it.tried < it.size and it.unit not in (ASSUMPTIONS, BLIND_SPOTS):
@@ -246,7 +246,10 @@ def _with_flags(gap: str) -> str:
 
 
 def summary(result: Judgement, *, names_flags: bool = False) -> str:
-    """Return the findings, what was excused or not covered, and the verdict. names_flags: for the command line"""
+    """Format the findings, the tolerated differences, the coverage gaps and the verdict as text.
+
+    names_flags: whether the text refers to options by their command-line flags
+    """
     lines = [it for finding in result.new_findings for it in ("", *finding_lines(result, finding))]
     sections = {
         "Known": [f"{it.name}: {it.sentence}" for it in result.findings if it.is_known],

@@ -19,13 +19,13 @@ REPLAYS = 300
 
 @dataclass(slots=True)
 class Step:
-    """One request of an actor. A step without a link is some other moment at which the actor continued.
+    """One request of an actor or, if `link` is empty, another point at which the actor resumed.
 
-    is_switch: whether another actor was stopped for it
-    waited:    whether it waited in the server, for example for a lock
-    is_wake:   whether it only marks the end of such a wait. An order does not count it
-    is_slow:   whether it is the arrival of a slow reply
-    at_once:   whether it was released together with the next step
+    is_switch: whether another actor was stopped so that this step could run
+    waited:    whether the request waited in the server, for example for a lock
+    is_wake:   whether the step only marks the end of such a wait. Orders do not count these steps
+    is_slow:   whether the step is the arrival of a slow reply
+    at_once:   whether the step was released together with the next step
     has_job:   whether a server woke this worker from its wait for a job, so that the step is not an idle poll
     """
 
@@ -46,12 +46,12 @@ class Step:
 
 
 def split_turn(turn: str) -> tuple[str, str]:
-    """Return a turn's actor and its mark."""
+    """Split a turn such as "A~" into the actor's name and the trailing mark, which may be empty."""
     return (turn[:-1], turn[-1]) if turn.endswith(MARKS) else (turn, "")
 
 
 def spell_order(actors: Iterable[str]) -> str:
-    """Return the short form of a sequence of turns. In "A:2~", the mark belongs to A's second step."""
+    """Format a sequence of turns in the short form, such as "A:2 B:5". In "A:2~", "~" marks A's second step."""
     rows: list[tuple[str, int, str]] = []
     for actor, mark in map(split_turn, actors):
         before = rows.pop()[1] if rows and rows[-1][::2] == (actor, "") else 0
@@ -86,9 +86,9 @@ def overlaps(steps: Sequence[Step]) -> bool:
 
 
 def is_serial(steps: Sequence[Step]) -> bool:
-    """Return whether the actors are all functions and ran one after another.
+    """Return whether the actors ran one after another, and none of them is a background worker.
 
-    An order with a background worker is never serial, since its steps could have come at other moments.
+    An order with a background worker is never serial, since the worker's steps could have come at other times.
     """
     return all(len(it.actor) == 1 for it in steps) and not overlaps(steps)
 

@@ -1,4 +1,4 @@
-"""An exploration of races in words."""
+"""Formats the result of a race exploration as text."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def _survival(result: Exploration) -> str:
 
 
 def details(result: Exploration) -> list[str]:
-    """Return the steps of the first failure, or what to do about a search that has shown nothing."""
+    """Return lines that list the steps of the first failure. If nothing failed, return notes and advice instead."""
     failed = [*result.having(Outcome.FAIL, Outcome.FLAKY), *[result.baseline] * bool(result.baseline.error)]
     if failed:
         where = [f"        {failed[0].where}"] * bool(failed[0].where and failed[0] is not result.baseline)
@@ -76,14 +76,14 @@ def details(result: Exploration) -> list[str]:
 
 
 def remarks(trial: Trial) -> list[str]:
-    """Return what may have caused a failure besides its order."""
+    """Return remarks on what, other than the order of the steps, may have caused a trial to fail."""
     hold = f"A request was held for up to {trial.longest_hold_s * 1e3:,.0f} ms; shorter leases or timeouts expire."
     chance = f"The server decides whether steps at once overlap, so a replay runs up to {REPLAYS} times."
     return [hold, *([chance] if AT_ONCE in trial.order else []), *(f"Doubt: {it}." for it in trial.guesses)]
 
 
 def step_lines(trial: Trial) -> list[str]:
-    """Return a line for each step near a switch."""
+    """Format a trial's steps, one per line. Only steps near a switch between actors or near the end are shown."""
     steps, lines = trial.steps, list[str]()
     turns = [at for at, it in enumerate(steps) if not at or it.actor != steps[at - 1].actor]
     width, links = (

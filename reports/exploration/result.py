@@ -78,7 +78,7 @@ class Point:
 
     @property
     def message(self) -> tuple[str, str]:
-        """Return the side and the label of the message at which the fault strikes."""
+        """Return (side, label) of the message that the fault hits. The side is "request" or "reply"."""
         label = self.label.removesuffix(" -> sent")
         return "reply" if " -> " in label else "request", label
 
@@ -89,7 +89,7 @@ class Point:
 
     @property
     def before(self) -> bool:
-        """Tell whether the fault strikes when the request is sent, although its kind usually strikes at the reply."""
+        """Return whether the fault hits the request, although faults of this kind usually hit the reply."""
         return self.fault in ("close", "crash", "restart", "error-reply") and " -> " not in self.label
 
     @property
@@ -156,7 +156,7 @@ class Message:
 
 @dataclass(slots=True)
 class Trial:
-    """One run of the scenario. Only those that did not pass keep their messages and logs."""
+    """One run of the scenario. Messages and logs are kept only if the trial did not pass."""
 
     point: Point | None
     outcome: Outcome = Outcome.OK
@@ -195,7 +195,7 @@ class Trial:
 
 
 class _Gaps:
-    """A descriptor for a field of `Exploration`. It reads and writes the account's gaps that have one effect."""
+    """A descriptor for a field of `Exploration`. It reads and writes the coverage gaps that have a given `Effect`."""
 
     def __init__(self, effect: Effect) -> None:
         self._effect = effect

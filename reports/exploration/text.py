@@ -1,4 +1,4 @@
-"""An exploration in words."""
+"""Formats the result of an exploration as text."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def _of_faults(result: Exploration) -> str:
 
 
 def line(trial: Trial) -> str:
-    """Return a trial's row."""
+    """Format a trial as one line, with its outcome, fault, error and notes."""
     point = f"{trial.point.fault:12} {trial.point.exchange}" if trial.point else "without any fault"
     point = trial.name if trial.order else point
     error = f"  [{trial.error}]" if trial.error else ""
@@ -102,7 +102,7 @@ def command(result: Exploration, trial: Trial) -> str:
 
 
 def scripted_test(result: Exploration, trial: Trial) -> str:
-    """Return a test that does what the trial did."""
+    """Return the source code of a test that reproduces the trial."""
     point = trial.point
     async_, await_ = ("async ", "await ") if result.is_async else ("", "")
     run = f"{await_}{result.scenario}(app, crosswind.new_key())"

@@ -1,1 +1,1 @@
-"""The record of a hunt, its findings, and its closing page."""
+"""A hunt's journal, its findings, and its final summary."""

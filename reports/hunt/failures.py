@@ -18,7 +18,7 @@ from crosswind.reports.stored.record import Run
 
 
 def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
-    """Name a finding by the faults that began before it showed."""
+    """Convert a run's finding to a `Failure`. Its name includes the faults that began before the finding appeared."""
     anomaly, shared = finding.anomaly, workloads_in(run.meta["plan"]["workload"])
     own = next((it for it in (finding.workload, run.history.facts.get("rehearsing")) if it in shared), "")
     workload, measured = own or run.meta["plan"]["workload"], measured.of(finding.workload)
@@ -64,7 +64,7 @@ def _likeliest(run: Run, finding: Finding, before: Mapping[int, str]) -> int | N
 
 
 def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
-    """Return whether a stale read of a list lacks an element that no later read shows either."""
+    """Return whether a stale read of a list shows real data loss: an element is missing from all later reads too."""
     calls = calls_named(measured, anomaly)
     if anomaly.kind != "stale-read" or not calls:
         return False
@@ -77,9 +77,9 @@ def _is_gone(measured: Measured, anomaly: Anomaly) -> bool:
 
 
 def _is_revived(run: Run, measured: Measured, anomaly: Anomaly) -> bool:
-    """Return whether a read found a deleted key after a restart, or at a node whose last read still found it.
+    """Return whether a deleted key has come back, as opposed to being read from a node that was only lagging.
 
-    Otherwise the node may only have been late.
+    The key counts as back if a read found it after a restart, or if the node's last read still found it.
     """
     calls = sorted(calls_named(measured, anomaly), key=lambda call: call.invoke.time_ns)
     stale = calls[-1].completion if [call.invoke.f for call in calls[-2:]] == ["delete", "read"] else None

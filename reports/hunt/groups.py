@@ -33,7 +33,7 @@ class Case:
 
     @property
     def shown(self) -> Outcome:
-        """Return the run to look at: the smallest, unless its directory was not saved."""
+        """Return the run to show to the user: the smallest run if its directory was saved, otherwise the first run."""
         return self.smallest if self.smallest.directory else self.first
 
     @property
@@ -51,7 +51,7 @@ class Case:
 
     @property
     def repeats(self) -> list[bool]:
-        """Return, for each repeat that ran to its end, whether the failure occurred again."""
+        """Return one boolean for each completed rerun, which says whether the failure occurred again."""
         ended = [it for it in self.follow_ups if it.ending not in ("cut", "dropped")]
         return [self.shows_in(it) for it in ended if it.attempt.purpose == "repeat"]
 
@@ -91,10 +91,10 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
 
 
 def _explains(shrunk: Case, other: Case) -> bool:
-    """Return whether a shrunk case may explain another case, whose name still has several kinds of fault.
+    """Return whether the cases `shrunk` and `other` may be the same bug, although their names differ.
 
-    The other case has no exact name yet. Its crash point may be a coincidence, and one of its faults may include the
-    fault that is needed.
+    This applies only if `other` is not shrunk yet, and its name still lists several kinds of fault. Its crash point
+    may be a coincidence, and one of its faults may have the effects of the fault that `shrunk` needs.
     """
     name, mixed = shrunk.failure.name, other.failure.name
     if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:

@@ -54,7 +54,7 @@ class Options(Struct, frozen=True, tag="options"):
 
 
 class Mix(Struct, frozen=True):
-    """The choices for one run; each is a field of its plan."""
+    """The settings that a hunt has chosen for one run. Each setting becomes a field of the run's plan."""
 
     workload: str
     nemeses: tuple[str, ...]
@@ -79,7 +79,7 @@ class Mix(Struct, frozen=True):
 
     @property
     def takes_turns(self) -> bool:
-        """Return whether its faults, or its pairs of faults, come one after another."""
+        """Return whether the run injects its faults, or its pairs of faults, one after another."""
         return self.back_to_back or bool(self.turns)
 
     @property
@@ -107,10 +107,10 @@ class Mix(Struct, frozen=True):
 class Attempt(Struct, frozen=True):
     """A run that the hunt has planned.
 
-    of:       the number of the failing run that it repeats or shrinks
+    of:       the number of the failing run that this run repeats or shrinks
     schedule: the faults to inject; None if they are drawn at random
-    times:    how often the run goes through the schedule
-    rechecks: the number of a doubted run, which it repeats while no other cluster runs
+    times:    how many times the run executes the schedule
+    rechecks: the number of a run with a doubtful failure, which this run repeats while no other cluster is running
     """
 
     number: int
@@ -125,9 +125,9 @@ class Attempt(Struct, frozen=True):
 class Failure(Struct, frozen=True):
     """A violation that one run found.
 
-    schedule: the faults that began before it showed
-    blamed:   the step number of the fault that most likely caused it
-    workload: which of the run's workloads showed it; "" if the run as a whole did
+    schedule: the faults that began before the violation appeared
+    blamed:   the step number of the fault that most likely caused the violation
+    workload: the workload that showed the violation; "" if it belongs to the run as a whole
     """
 
     name: Name
@@ -144,24 +144,25 @@ class Failure(Struct, frozen=True):
 
 
 class Outcome(Struct, tag="run", omit_defaults=True):
-    """The result of an attempt.
+    """The result of one run of a hunt.
 
-    why:       the reason for an ending other than yes and no
-    reached:   how far the system came: its nodes' start, their first operations, or the load
-    faults:    how many took effect. points: the crash points that it saw and tried
-    effective: those of the mix's nemeses that took effect
-    pairs:     the pairs of faults that have their proof, each with its place, such as "kill-during-clock@same"
-    unproven_pairs: those that began, and lack it
-    failovers: how often another node became leader; None: no other node can lead
-    broke:     an error of the client ended it, its requests got no answer, or it could not be judged at all
-    at_s:      the hunt's time at its end
-    directory: its name below the hunt's directory, if it is kept
-    misspelled: the warnings about names in the system's object
-    unproven:  those of the mix's nemeses that had their turn, but no effect
-    culprits:  the workload that ended it before the load, or two that keep their data in one place
-    stall_s:   for how long the machine kept it waiting, if that was a stall; else 0
-    doubted:   a stall or another cluster may have caused its failure, so it is unknown. suspect: that failure
-    deletes:   {a workload that can delete: why it did not; "" if it did}
+    why:       the reason for the ending, if the ending is neither "yes" nor "no"
+    reached:   the last phase that the run reached: the start of the nodes, their first operations, or the load
+    faults:    how many faults took effect. points: the crash points that the run saw and tried
+    effective: the nemeses that took effect
+    pairs:     the pairs of faults that were proven, each with its placement, such as "kill-during-clock@same"
+    unproven_pairs: the pairs of faults that began, but were not proven
+    failovers: how often another node became leader; None if no other node can lead
+    broke:     whether a client error ended the run, requests got no answer, or the run could not be judged at all
+    at_s:      the hunt's elapsed time when the run ended
+    directory: the name of the run's directory within the hunt's directory, if it is kept
+    misspelled: the warnings about misspelled names in the system's object
+    unproven:  the nemeses that were injected, but had no effect
+    culprits:  the workload that ended the run before the load, or two workloads that store their data in the same place
+    stall_s:   how long the machine stalled the run; 0 if there was no stall
+    doubted:   whether the result is unknown because a stall or another cluster may have caused the failure
+    suspect:   the failure of such a doubted run
+    deletes:   for each workload that supports deletes, why it deleted nothing; "" if it did delete
     """
 
     attempt: Attempt

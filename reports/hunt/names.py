@@ -28,8 +28,8 @@ _WORDS_OF_A_CRASH = 6
 class Name(Struct, frozen=True):
     """The name of a finding, or a pattern for such names.
 
-    faults: sorted; (NO_FAULT,) if it needs none. In a pattern, () stands for any
-    place:  the crash point; without faults, the workload; "" for any
+    faults: the sorted fault names; (NO_FAULT,) if the finding needs no fault. In a pattern, () matches any faults
+    place:  the crash point, or the workload if the finding needs no fault. "" matches any place
     """
 
     symptom: str
@@ -46,7 +46,7 @@ class Name(Struct, frozen=True):
         return cls(_SYMPTOMS.get(symptom, symptom), harms(filter(None, faults.split("+"))), place)
 
     def covers(self, other: Name, workload: str) -> bool:
-        """Return whether this name, taken as a pattern, matches a failure with the other name and this workload."""
+        """Return whether this name, used as a pattern, matches a failure named `other` that occurred in `workload`."""
         if not any(fnmatchcase(it, self.symptom) for it in (other.symptom, other.symptom.partition(":")[0])):
             return False
         if self.faults == (NO_FAULT,):
@@ -58,7 +58,7 @@ class Name(Struct, frozen=True):
 
 
 def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, workload: str) -> Name:
-    """Name an anomaly. faults: the nemeses that acted before it showed"""
+    """Return the finding name for an anomaly. faults: the nemeses that were injected before the anomaly appeared"""
     symptom = _SYMPTOMS.get(anomaly.kind, anomaly.kind)
     if anomaly.kind == FAILED_CHECK:
         symptom += f":{slug(checker)}"
@@ -74,21 +74,21 @@ def name_of(checker: str, anomaly: Anomaly, faults: Iterable[str], point: str, w
 
 
 def is_excluded(name: Name, workload: str, patterns: Iterable[str]) -> bool:
-    """Return whether a value of --known covers a failure."""
+    """Return whether a failure matches one of the patterns given with --known."""
     return any(Name.parse(pattern).covers(name, workload) for pattern in patterns)
 
 
 def harms(nemeses: Iterable[str]) -> tuple[str, ...]:
-    """Return the nemeses as a finding's name lists them.
+    """Convert nemesis names to the fault names that appear in a finding's name.
 
-    They are sorted and have no targets. A fault at a crash point is listed as the plain fault that it counts as.
+    The result is sorted and has no targets. A fault at a crash point is replaced by the fault in its `counts_as`.
     """
     names = (Aimed.parse(word).name.replace(" ", "-") for word in nemeses)
     return tuple(sorted({does_of(name).counts_as or name for name in names}))
 
 
 def includes(one: str, other: str) -> bool:
-    """Return whether one fault does all that another does, as `power-off` and `rotate` kill nodes."""
+    """Return whether fault `one` has all the effects of `other`. For example, `power-off` includes `kill`."""
     if one == other or one not in NEMESES or other not in NEMESES or other == NO_FAULT:
         return one == other
     harms, others = does_of(one).harms, does_of(other).harms

@@ -1,4 +1,4 @@
-"""The closing page of a hunt, for the terminal and as HTML."""
+"""The final summary of a hunt, for the terminal and as HTML."""
 
 from __future__ import annotations
 
@@ -50,12 +50,12 @@ LISTED = {WORKLOADS: "workloads", FAULTS: "faults", NODES: "nodes", SHAPES: "sha
 
 @dataclass(frozen=True)
 class Summary:
-    """A hunt so far.
+    """The current state of a hunt.
 
-    offered:  {"workloads", "faults", "nodes": what it draws from}
-    left_out: {what it does not try: why}
-    complete: whether it has ended. The account tells whether its coverage is complete
-    unsaved:  why some of its files could not be written
+    offered:  the values that the hunt can choose from, under the keys "workloads", "faults" and "nodes"
+    left_out: maps each thing that the hunt does not try to the reason
+    complete: whether the hunt has ended. Whether its coverage is complete is recorded in `account`
+    unsaved:  why some of the hunt's files could not be written
     """
 
     directory: Path
@@ -111,7 +111,7 @@ class Summary:
 
     @cached_property
     def tries(self) -> Counter[tuple[str, str]]:
-        """Return {(unit, case): the number of runs that tried it}."""
+        """Count the runs that tried each case. The keys are (unit, case), such as ("kinds of fault", "kill")."""
         tried = (cases_tried(it).items() for it in self.outcomes)
         return Counter((unit, case) for units in tried for unit, cases in units for case in cases)
 
@@ -125,7 +125,7 @@ class Summary:
 
     @property
     def totals(self) -> str:
-        """Say how much happened in the runs that passed or failed."""
+        """Describe how many faults took effect and how many operations succeeded in the runs that passed or failed."""
         judged = [it for it in self.outcomes if it.is_judged]
         faults, operations = sum(it.faults for it in judged), sum(it.operations for it in judged)
         said = f"{count(faults, 'fault')} took effect and {count(operations, 'operation')} succeeded"
@@ -236,7 +236,7 @@ def order(finding: Group) -> str:
 
 
 def line(outcome: Outcome) -> str:
-    """Return a run's line of progress."""
+    """Format the progress line that is printed for a finished run."""
     attempt = outcome.attempt
     purpose = "" if attempt.of is None else f" ({attempt.purpose}s run {attempt.of})"
     purpose += "" if attempt.rechecks is None else f" (run {attempt.rechecks} again, alone)"

@@ -15,13 +15,13 @@ COMBINATIONS, POINTS, FAILOVERS, RUNS = "combinations", "crash points", "failove
 
 
 def cases_drawn(outcome: Outcome) -> dict[str, Sequence[str]]:
-    """Return {unit: the cases that a run was meant to try}."""
+    """Return the cases that a run was planned to try, grouped by coverage unit, such as workloads or faults."""
     mix = outcome.attempt.mix
     return {WORKLOADS: mix.workloads, FAULTS: mix.nemeses, NODES: [f"nodes={mix.nodes}"], SHAPES: mix.shapes}
 
 
 def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
-    """Return {unit: the cases that a run did try}."""
+    """Return the cases that a run actually tried, grouped by coverage unit, such as workloads or faults."""
     drawn, judged = cases_drawn(outcome), outcome.is_judged
     workloads = {"start": (), "rehearsal": outcome.culprits or drawn[WORKLOADS], "load": drawn[WORKLOADS]}
     return {
@@ -33,5 +33,5 @@ def cases_tried(outcome: Outcome) -> dict[str, Sequence[str]]:
 
 
 def points_of(outcomes: Sequence[Outcome]) -> list[dict[str, Any]]:
-    """Return the crash points that any run has seen, with the tries of the judged runs."""
+    """Return the crash point counts of all runs, added up. Tries count only in runs that passed or failed."""
     return merged(row if it.is_judged else row | {"tried": {}} for it in outcomes for row in it.points)

@@ -1,4 +1,4 @@
-"""Latency and throughput over time, with the faults as bands through both."""
+"""The charts of latency and throughput over time. Both show the faults as shaded bands."""
 
 from __future__ import annotations
 
@@ -123,7 +123,7 @@ class LogScale:
         return self._height * (1 - (np.log10(np.maximum(value, 1)) - self.low) / (self.high - self.low))
 
     def ticks(self) -> list[tuple[int, bool]]:
-        """Return (value, whether it starts a decade) for 1, 2 and 5 of each decade."""
+        """Return the axis ticks at 1, 2 and 5 times each power of ten, as (value, whether it is a power of ten)."""
         values = [(f * 10**p, f == 1) for p in range(self.low, self.high) for f in (1, 2, 5)]
         return [*values, (10**self.high, True)]
 
@@ -147,8 +147,10 @@ def _latency_chart(frame: _Frame, stretches: Sequence[Bin], extremes_ns: Numbers
 
 
 def _dots(frame: _Frame, log: LogScale) -> list[Markup]:
-    """Draw one path per outcome. Each dot is a stroke of length 0 with round ends; operations that would cover
-    each other share one."""
+    """Draw the operations as dots, with one SVG path per outcome. Operations that would overlap share a dot.
+
+    Each dot is a stroke of length 0 with round ends.
+    """
     scale = frame.scale
     wide = (scale.end_ns - scale.start_ns) * DOT_X / PATH_WIDTH
     taken = np.zeros((len(OUTCOMES), PATH_WIDTH // DOT_X + 1, LATENCY_HEIGHT // DOT_Y + 1), int)
@@ -221,7 +223,7 @@ def _throughput_chart(frame: _Frame, stretches: Sequence[Bin]) -> Chart:
 def _steps(
     scale: TimeScale, stretches: Sequence[Bin], below: Sequence[float], above: Sequence[float], class_: str
 ) -> Markup:
-    """Draw a bar per stretch of time, all in one path."""
+    """Draw one bar for each time interval. All bars form a single SVG path."""
     bars = [
         f"M{scale.path_x(b.start_ns)} {low:.1f}V{high:.1f}H{scale.path_x(b.end_ns)}V{low:.1f}z"
         for b, low, high in zip(stretches, below, above, strict=True)

@@ -30,7 +30,7 @@ class Picture:
 
 
 def picture(measured: Measured, anomaly: Anomaly) -> Picture | None:
-    """Draw an anomaly's cycle; None if it has none, or one too long to draw."""
+    """Draw an anomaly's dependency cycle. Return None if there is no cycle, or if the cycle is too long to draw."""
     steps = anomaly.cycle
     if not 1 < len(steps) <= _MOST:
         return None
@@ -76,7 +76,7 @@ def _places(count: int, box: tuple[int, int], height: int) -> list[_Place]:
 
 
 def _edge(a: _Place, b: _Place, step: Dependency, box: tuple[int, int], height: int) -> Markup:
-    """Draw an arrow that bends away from the middle, with its relation on it."""
+    """Draw a dependency as a labelled arrow that curves away from the centre of the graph."""
     middle = ((a[0] + b[0]) / 2, (a[1] + b[1]) / 2)
     dx, dy = b[0] - a[0], b[1] - a[1]
     length = math.hypot(dx, dy)
@@ -96,7 +96,7 @@ def _edge(a: _Place, b: _Place, step: Dependency, box: tuple[int, int], height: 
 
 
 def _border(centre: _Place, towards: _Place, box: tuple[int, int], gap: float) -> _Place:
-    """Return where the line from a box's centre leaves it."""
+    """Return the point where a line from a box's centre to `towards` crosses the box's border."""
     dx, dy = towards[0] - centre[0], towards[1] - centre[1]
     far = min(
         (box[0] / 2 + gap) / abs(dx) if dx else math.inf,

@@ -54,10 +54,10 @@ def write_report(path: Path) -> Path:
 
 @collector_paused()
 def render(run: Run, *, objects: Objects | None = None, into: Path | None = None) -> str:
-    """Return the page of any run that could be loaded, even if parts are missing.
+    """Return the HTML report for a run. This works for any run that could be loaded, even if parts are missing.
 
-    objects: what the operations are about, for a history that is not of our workloads
-    into:    the folder where the page will be; None: the run's
+    objects: describes the objects that the operations act on, if the history is not from a built-in workload
+    into:    the folder in which the page will be saved; None for the run's directory
     """
     measured = measure(run.history, _dict(run.meta.get("time_zero")).get("monotonic_ns"), run.verdicts or ())
     findings = find(measured, run.verdicts or ())
@@ -164,8 +164,10 @@ def _output_span(measured: Measured, finding: Finding) -> tuple[int, int] | None
 def _pictures(
     measured: Measured, finding: Finding, objects: Objects | None, *, detailed: bool, ordered: bool
 ) -> dict[str, Any]:
-    """Return what is shown of a finding's moment: lanes, the merged event log, logs, operations in order, and
-    the cycle of transactions."""
+    """Return the illustrations for a finding.
+
+    These are the cluster's timeline, the merged event log, the Raft logs, a linearization, and the dependency cycle.
+    """
     cycle = picture(measured, finding.anomaly) if detailed else None
     if not detailed or finding.time_ns is None:
         return {"lanes": None, "window": None, "logs": None, "order": [], "order_title": "", "cycle": cycle}
@@ -209,7 +211,7 @@ def _headline(run: Run, measured: Measured) -> str:
 
 
 def _figures(run: Run, measured: Measured) -> Iterator[tuple[str, str, str]]:
-    """Yield (name, figure, detail) for the strip under the banner."""
+    """Yield (name, value, detail) for each key statistic that is shown below the report's banner."""
     counts = measured.counts
     yield (
         "operations",

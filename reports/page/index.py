@@ -43,7 +43,7 @@ def write_index(runs: Path) -> Path:
 
 
 def list_runs(runs: Path) -> list[Entry]:
-    """Return the folder's runs, newest first. What is no run, or is being removed, is left out."""
+    """Return the folder's runs, newest first. Skip entries that are not runs, and runs that are being deleted."""
     entries = []
     for path in sorted(runs.iterdir(), reverse=True):
         if path.is_symlink():  # `latest`

@@ -34,7 +34,7 @@ _PIXELS_A_PERCENT = 9
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A finding's moment, marked in every chart with its number."""
+    """A marker at the time of a finding. Every chart shows it, labelled with the finding's number."""
 
     time_ns: int
     label: str
@@ -43,7 +43,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """A row: its label in the gutter, how high it is, and its bars drawn from y = 0."""
+    """One row of a timeline chart: its label, its height, and its bars, which are drawn from y = 0."""
 
     label: str
     height: float
@@ -53,9 +53,9 @@ class Lane:
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """A gutter of labels and the plot beside it, equally high.
+    """A plot, and a column of labels (the gutter) of the same height beside it.
 
-    range_us: the ends of its time axis; kinds: the kinds of bars in it, for its legend
+    range_us: the start and end of the time axis. kinds: the kinds of bars in the plot, for the legend
     """
 
     gutter: Markup
@@ -106,7 +106,7 @@ def _label(text: str, y: float, class_: str) -> Markup:
 
 
 def grid(scale: TimeScale, top: float, bottom: float) -> Markup:
-    """Draw faint lines at round seconds."""
+    """Draw a faint vertical line at each tick of the time axis."""
     return join(
         element("line", x1=scale.x(ns), x2=scale.x(ns), y1=f"{top:g}", y2=f"{bottom:g}", class_="grid")
         for ns, _ in scale.ticks()
@@ -195,7 +195,7 @@ def _fits(scale: TimeScale, span: Span, label: str) -> bool:
 
 
 def between(measured: Measured, start_ns: int, end_ns: int) -> str:
-    """Return a span on the run's axis, such as "6.000 s to 12.000 s"."""
+    """Format a time span in seconds since the run began, such as "6.000 s to 12.000 s"."""
     return f"{measured.at(start_ns)} to {measured.at(end_ns)}"
 
 

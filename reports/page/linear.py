@@ -23,10 +23,12 @@ _MOST_OPERATIONS = 60
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An operation in the order.
+    """One operation of a linearization, or an operation that does not fit into it.
 
-    state: the object's state after it; problem: why it does not fit, or ""
-    comes_later: whether it started after another one that does not fit had completed, so that nothing is known of it
+    state:       the object's state after the operation
+    problem:     why the operation does not fit, or ""
+    comes_later: whether the operation started after another one that does not fit had completed.
+        If so, nothing is known about whether it fits
     """
 
     row: Row
@@ -92,7 +94,7 @@ def partial_order(measured: Measured, anomaly: Anomaly, objects_of: Objects | No
 
 
 def _with_sources(measured: Measured, named: Sequence[Call]) -> dict[int, Call]:
-    """Add the writes whose values the named operations returned."""
+    """Return the operations in `named`, plus the writes of the values that they read, keyed by history index."""
     values = {_key(call): set[str]() for call in named}
     for call in named:
         if call.invoke.f == "read" and call.type == "ok" and call.completion is not None:

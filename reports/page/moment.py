@@ -24,11 +24,12 @@ _AROUND = 4
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """What one node wrote to its event log at one moment.
+    """The events that one node logged at one moment.
 
-    offset: time from the anomaly, such as "−6.1 ms"; place: the node's position among the run's nodes
-    decisive: whether the anomaly is about one of these events; related: whether they concern its log index or
-    remove entries
+    offset:   the time relative to the anomaly, such as "−6.1 ms"
+    place:    the node's index in the run's list of nodes
+    decisive: whether the anomaly is about one of these events
+    related:  whether the events involve the anomaly's log index, or remove log entries
     """
 
     at: str
@@ -64,7 +65,7 @@ class Cell:
 
 @dataclass(frozen=True, slots=True)
 class Logs:
-    """Nodes' logs side by side: for each index a cell per node, None where a node has no log yet."""
+    """The nodes' logs side by side. Each log index has a row with one cell per node; None if a node has no log yet."""
 
     at: str
     nodes: Sequence[str]
@@ -76,8 +77,11 @@ class Logs:
 
 
 def window(measured: Measured, finding: Finding) -> Window | None:
-    """Return the merged event log from BEFORE_NS before the anomaly to AFTER_NS after it, with older events
-    that concern its log index; None if the anomaly has no moment or no node wrote an event."""
+    """Return the merged event log from BEFORE_NS before an anomaly to AFTER_NS after it.
+
+    Older events are included if they involve the anomaly's log index.
+    Return None if the anomaly has no time, or if no node logged an event.
+    """
     if finding.time_ns is None:
         return None
     moment_ns, anomaly = finding.time_ns, finding.anomaly
@@ -111,7 +115,7 @@ def window(measured: Measured, finding: Finding) -> Window | None:
 
 
 def _kept(lines: Sequence[Line], split: int) -> list[int]:
-    """Return the positions of the lines to show: all that concern the anomaly, then the nearest others."""
+    """Return the indices of the lines to show: the lines about the anomaly, and the lines closest to it in time."""
     marked = {at for at, line in enumerate(lines) if line.decisive or line.related}
     near = {*range(max(0, split - MOST_BEFORE), min(len(lines), split + MOST_AFTER))}
     return sorted(near | set(sorted(marked)[-MOST_BEFORE:]))
@@ -158,7 +162,7 @@ def _line(
 
 
 def _together(group: Sequence[Event]) -> str:
-    """Describe events of one step; long runs of appends and applies are shortened."""
+    """Describe a group of events that a node logged in one step. If there are many, omit the middle ones."""
     said = [words.describe_event(event) for event in group]
     if len(said) > 6:
         said[3:-2] = [f"… {len(said) - 5} more …"]
@@ -187,9 +191,9 @@ def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
 
 @dataclass(slots=True)
 class _State:
-    """A node's log and indices at a moment.
+    """A node's log, commit index and applied index at one moment.
 
-    terms, deleted: the term of each entry that it applied, and of each that it deleted
+    terms, deleted: {log index: term} for the entries that the node has applied, and for those that it has deleted
     """
 
     log: NodeLog = field(default_factory=NodeLog)
@@ -220,7 +224,7 @@ def _state(measured: Measured, node: str, until_ns: int) -> _State:
 
 
 def _terms(states: Sequence[_State], index: int) -> set[int]:
-    """Return the different terms that nodes have at an index, in their logs or as applied."""
+    """Return the set of terms that the nodes have at a log index, either in their logs or in their applied entries."""
     found = {state.log.term(index) for state in states} | {state.terms.get(index) for state in states}
     return {term for term in found if term is not None}
 

@@ -16,12 +16,12 @@ _MOST_MOMENTS = 4_000
 
 
 def embedded(measured: Measured) -> str:
-    """Return gzip-compressed JSON in base64; "" if nothing is known about the nodes. Times are µs since the
-    run's start.
+    """Return the data for the time slider, as gzip-compressed JSON in base64; "" if nothing is known about the nodes.
 
-    nodes: for each its name, its kind (such as "api") if they differ, roles as [from, state, term],
-           pauses as [from, to], and commit indices as columns
-    cuts:  [from, to, [[source, target] as positions in nodes, …]]
+    Times are µs since the run began. The JSON has these lists:
+    nodes:  each node's name, roles as [from, state, term], pauses as [from, to], and commit indices as columns.
+            If there are different kinds of node, also the node's kind, such as "api"
+    cuts:   [from, to, links], where each link is [source, target] as indices into `nodes`
     faults: [from, to, text]
     """
     names = measured.nodes
@@ -59,7 +59,7 @@ def embedded(measured: Measured) -> str:
 
 
 def _roles(spans: Sequence[Span]) -> Iterator[tuple[int, str, int | None]]:
-    """Yield when each role began, and `silent` where nothing is known until the next one."""
+    """Yield (start time, role, term) for each span. A gap between two spans gets the role "silent"."""
     for at, span in enumerate(spans):
         yield span.start_ns, span.state, span.term
         if at + 1 < len(spans) and spans[at + 1].start_ns > span.end_ns:
@@ -67,7 +67,7 @@ def _roles(spans: Sequence[Span]) -> Iterator[tuple[int, str, int | None]]:
 
 
 def _commits(measured: Measured, node: str) -> list[list[int]]:
-    """Return a node's commit index as two columns of differences: when it changed, and by how much."""
+    """Return the changes of a node's commit index as two delta-encoded columns: the times and the indices."""
     step_us = max(1, measured.duration_ns // 1000 // _MOST_MOMENTS)
     last: dict[int, int] = {}
     for boot in measured.history.events.get(node, ()):
@@ -80,8 +80,10 @@ def _commits(measured: Measured, node: str) -> list[list[int]]:
 
 
 def _links_cut(fault: FaultWindow) -> Iterator[tuple[str, str]]:
-    """Yield the links (source, target) that a fault cut, by its evidence: those it names as cut, or else
-    those on which nothing passed and something was held back."""
+    """Yield the links (source, target) that a fault cut, according to its evidence.
+
+    If the evidence has no list of cut links, yield the links that held back bytes and passed none.
+    """
     named: Any = fault.evidence.get("cut")
     links: Any = fault.evidence.get("links")
     if not isinstance(named, list):

@@ -25,11 +25,12 @@ _SAMPLE = 2**46 - 1
 
 
 def embedded(measured: Measured) -> str:
-    """Return a line of JSON and then the columns, one element per operation, compressed with gzip and in base64.
+    """Encode the operations for the page's script: a JSON header line and then binary columns, as gzip in base64.
 
-    index: of the invocation; start, took: µs, from the run's start and until completion (-1: never
-    completed); process, ending, text: positions in the lists of names. A text in two parts has the
-    operation's number between them. Columns whose values grow hold the differences.
+    Each column has one element per operation. Columns with growing values are delta-encoded.
+    index: the history index of the invocation
+    start, took: the time since the run began and the duration, in µs. `took` is -1 if the operation never completed
+    process, ending, text: indices into the header's name lists. If a text has two parts, `number` goes between them
     """
     # Without times, an operation's place in the history counts as a second.
     factor, divisor = (1, 1000) if measured.timed else (1_000_000, 1)
@@ -82,7 +83,7 @@ def _differences(values: Any) -> Numbers:
 
 
 def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], list[str | list[str]]]:
-    """Describe the operations compactly. Return each one's index into a list of texts, its number, and that list.
+    """Describe the operations compactly. Return (a text index per operation, a number per operation, the texts).
 
     Most writes differ only in the number that they write, so all such writes to one object share a text.
     """
@@ -118,9 +119,10 @@ def _texts(calls: Sequence[Call], *, own: bool) -> tuple[list[int], list[int], l
 
 
 def packed(value: Any, *columns: bytes) -> Verbatim:
-    """Return a JSON value, and columns after it, compressed with gzip and in base64.
+    """Concatenate a JSON value and binary columns, compress them with gzip, and return the result in base64.
 
-    A page cannot hide secrets in the result: each text in the value must come from reports/words.py."""
+    Secrets cannot be hidden afterwards, so every text in `value` must come from reports/words.py, which hides them.
+    """
     text = json.dumps(value, separators=(",", ":")).encode()
     return Verbatim(
         base64.b64encode(gzip.compress(b"\n".join([text, b"".join(columns)]), 6, mtime=0)).decode()
@@ -128,5 +130,5 @@ def packed(value: Any, *columns: bytes) -> Verbatim:
 
 
 def differences(values: Any) -> list[int]:
-    """Return the values as differences to the one before, which are small and compress well."""
+    """Delta-encode the values. The differences between consecutive values are small, and compress well."""
     return _differences(values).tolist()  # type: ignore[no-any-return]

@@ -39,8 +39,8 @@ _DAY_S, _ZONE_STEP_S = 86_400, 900
 class Excerpt:
     """Some lines of one node's log.
 
-    chosen: how they were selected, in words
-    timely: False if they are only lines from before the time of interest
+    chosen: a description of how the lines were selected
+    timely: False if all lines were written before the time of interest
     """
 
     node: str
@@ -51,7 +51,7 @@ class Excerpt:
 
 
 def excerpts(run: Run, measured: Measured, span: tuple[int, int] | None) -> list[Excerpt]:
-    """Return what each node wrote during a span of time, or without one, the end of each log."""
+    """Return the log lines that each node wrote during a time span. If `span` is None, return the end of each log."""
     nodes = {*measured.nodes, *(it["node"] for it in run.history.facts.get("exits") or ())}
     found = []
     for path in sorted(path for pattern in LOGS for path in run.path.glob(pattern)):
@@ -92,7 +92,7 @@ def _excerpt(
 
 
 def _sizes(measured: Measured, node: str, file: str) -> list[tuple[int, int]]:
-    """Return (time, bytes) for each time that the harness measured a log."""
+    """Return the recorded sizes of a node's log file, as (time, size in bytes) pairs."""
     return [
         (said["time_ns"], said["logs"][file])
         for said in measured.history.observations
@@ -101,7 +101,10 @@ def _sizes(measured: Measured, node: str, file: str) -> list[tuple[int, int]]:
 
 
 def _timestamps(run: Run, measured: Measured, log: BinaryIO) -> Iterator[tuple[int, int]]:
-    """Yield (time, offset) of each line with a timestamp within the run. The first one tells the time zone."""
+    """Yield (time, file offset) for each log line whose timestamp is within the run.
+
+    The time zone is inferred from the first such line.
+    """
     zero = run.meta.get("time_zero")
     if not isinstance(zero, dict) or not all(type(zero.get(it)) is int for it in ("wall_ns", "monotonic_ns")):
         return

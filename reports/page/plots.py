@@ -1,4 +1,4 @@
-"""Pictures of a run as files: latency, throughput and terms, and what its transactions depend on.
+"""Plots a run as image files: latency, throughput, terms, and the dependencies between transactions.
 
 Imports matplotlib and networkx, which takes seconds: only `crosswind plot` imports this module.
 """
@@ -31,7 +31,7 @@ _MOST_TRANSACTIONS = 16
 
 
 def draw(run: Run, into: Path, format: str = "png") -> list[Path]:
-    """Draw everything that the run has, and return the files. Raises OSError."""
+    """Save every plot for which the run has data, and return the paths of the files. Raises OSError."""
     zero = run.meta.get("time_zero")
     measured = measure(
         run.history, zero.get("monotonic_ns") if isinstance(zero, dict) else None, run.verdicts or ()
@@ -99,7 +99,7 @@ def _latency(measured: Measured) -> Figure | None:
 
 
 def _throughput(measured: Measured) -> Figure | None:
-    """Draw how many operations completed a second, by outcome."""
+    """Plot the number of completed operations per second, by outcome."""
     if not measured.timed or not len(completed(measured)[0]):
         return None
     figure, axes = _axes(measured, "Throughput")
@@ -205,7 +205,7 @@ def _nearest(graph: nx.MultiDiGraph, starts: Sequence[int]) -> set[int]:
 
 
 def _dependencies(history: History) -> Sequence[Dependency]:
-    """Return what the transactions' reads tell about their order; nothing if there are no transactions."""
+    """Return the dependencies between transactions, inferred from their reads; empty without transactions."""
     for kind in ("list-append", "rw-register"):
         try:
             return dependency_graph(to_columns(history, kind))

@@ -1,8 +1,7 @@
-"""SVG in small pieces. Every attribute and every text passes markupsafe's escape: this is the one place
-where evidence becomes a picture.
+"""Helpers that build SVG markup. All SVG in reports is built here, and markupsafe escapes every attribute and text.
 
-Horizontal places are per cents of the plot's width, so that a picture fills any width and its text keeps its
-size; what has to be a path lies in a nested picture that is stretched, with strokes that are not.
+Horizontal positions are percentages of the plot's width, so that a picture fills any width while its text keeps its
+size. Paths go into a nested picture that is stretched to the plot's width. Their strokes keep their width.
 """
 
 from __future__ import annotations
@@ -51,16 +50,16 @@ class TimeScale:
         return from_ns <= self.end_ns and to_ns >= self.start_ns
 
     def percent(self, ns: int) -> float:
-        """Return a position from 0 to 100; moments outside the axis get the nearer end."""
+        """Convert a time to a position from 0 to 100. Times outside the axis are clamped to its ends."""
         place = 100 * (ns - self.start_ns) / (self.end_ns - self.start_ns)
         return min(100.0, max(0.0, place))
 
     def x(self, ns: int) -> str:
-        """Return a position as an attribute, such as "12.345%"."""
+        """Convert a time to an x coordinate for an SVG attribute, such as "12.345%"."""
         return f"{self.percent(ns):.3f}%"
 
     def width(self, from_ns: int, to_ns: int) -> str:
-        """Return the distance between two moments as an attribute."""
+        """Convert a time span to a width for an SVG attribute, as a percentage."""
         return f"{max(0.0, self.percent(to_ns) - self.percent(from_ns)):.3f}%"
 
     @property
@@ -70,11 +69,11 @@ class TimeScale:
         return (self.start_ns - zero_ns) // 1000, (self.end_ns - zero_ns) // 1000
 
     def path_x(self, ns: int) -> int:
-        """Return a position in the units of a stretched picture."""
+        """Convert a time to an x coordinate from 0 to PATH_WIDTH, for a path inside `stretched`."""
         return round(self.percent(ns) * PATH_WIDTH / 100)
 
     def ticks(self, most: int = 10) -> list[tuple[int, str]]:
-        """Return (moment, label) at round seconds since zero_ns, at most about `most`."""
+        """Return up to about `most` axis ticks as (time, label), at round numbers of seconds after `zero_ns`."""
         zero_ns = self.start_ns if self.zero_ns is None else self.zero_ns
         span_s = (self.end_ns - self.start_ns) / 1e9
         step_s = next(s for s in _STEPS_S if span_s / s <= most or s == _STEPS_S[-1])
@@ -116,7 +115,7 @@ def plot(height: float, *children: Markup, label: str, class_: str = "plot") -> 
 
 
 def polyline(points: Sequence[tuple[float, float] | None], class_: str) -> Markup:
-    """Return a path through points in a stretched picture's units; None interrupts it."""
+    """Return an SVG path that connects the points, for use inside `stretched`. A point that is None leaves a gap."""
     data, pen_down = [], False
     for i, point in enumerate(points):
         if point is None:

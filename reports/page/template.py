@@ -1,7 +1,7 @@
-"""Makes pages from the templates in reports/page/templates.
+"""Renders pages from the templates in reports/page/templates.
 
-Jinja escapes every text (autoescape) and so does reports.svg; besides, a page's Content-Security-Policy allows
-only its own style and script, by their hashes. Every value passes `_shown`, which hides secrets.
+Both Jinja (autoescape) and reports.svg escape every text. In addition, a page's Content-Security-Policy allows only its
+own style and script, identified by their hashes. Every value goes through `_shown`, which hides secrets.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ _TEXT = re.compile(r'(>| (?!(?:class|d|viewBox|[xy]\d?|width|height)=)[\w-]+=")(
 
 
 class Verbatim(Markup):
-    """Markup that enters a page unchanged: our own style and script, and packed data whose texts are hidden."""
+    """Markup that is inserted into a page unchanged: our style and script, and packed data with its secrets hidden."""
 
 
 def page_of(template: str, **values: Any) -> str:
-    """Return the page that a template makes of these values."""
+    """Render a template with the given values, and return the HTML."""
     style, script = _asset("style.css"), _asset("script.js")
     learn()
     return (
@@ -70,7 +70,7 @@ def _environment() -> Environment:
 
 
 def _shown(value: object) -> object:
-    """Return a value of a template as the page shows it."""
+    """Prepare a template value for display by hiding the secrets in it."""
     if isinstance(value, (Verbatim, int, float)):
         return value
     if isinstance(value, Markup):

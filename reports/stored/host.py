@@ -21,10 +21,10 @@ PACKAGES = (
 
 
 def host_facts() -> dict[str, Any]:
-    """Return the facts; unknown ones are None.
+    """Return a dict that describes this host. Unknown values are None.
 
-    cpu {model, count, usable}, load (1, 5, 15 min), memory {total_bytes, available_bytes}, os, python,
-    packages {name: version}, commit {id, dirty: whether the working tree differs from it}.
+    Its keys are cpu {model, count, usable}, load (1, 5, 15 min), memory {total_bytes, available_bytes}, os, python,
+    packages {name: version}, and commit {id, dirty}. `dirty` says whether the working tree has uncommitted changes.
     """
     return {
         "cpu": {"model": _cpu_model(), "count": os.cpu_count(), "usable": _usable_cpus()},
@@ -38,8 +38,10 @@ def host_facts() -> dict[str, Any]:
 
 
 def commit_facts(where: Path) -> dict[str, Any]:
-    """Return the git commit of the package in `where`: {"id": 40 hex digits, "dirty": bool}; None for
-    each where there is no git, or where the package is installed rather than part of a working tree."""
+    """Return the git commit of the package in the directory `where`, as {"id": 40 hex digits, "dirty": bool}.
+
+    Both values are None if git is missing, or if the package is installed rather than part of a working tree.
+    """
     ours = _git(where, "ls-files", "--error-unmatch", "__init__.py")
     commit = _git(where, "rev-parse", "HEAD") if ours else None
     status = _git(where, "status", "--porcelain", "--untracked-files=no") if commit else None

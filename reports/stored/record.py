@@ -106,8 +106,10 @@ class RunDirectory:
 
     @classmethod
     def create(cls, root: Path, name: str) -> RunDirectory:
-        """Make a new directory under `root`, and `latest` a link to it. Two runs never share one, even when
-        several processes create theirs in the same second. Raises RecordError."""
+        """Create a new run directory under `root`, and point the symlink `latest` to it. Raises RecordError.
+
+        Each run gets its own directory, even if several processes create one in the same second.
+        """
         stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
         stem = f"{stamp}-{re.sub(r'[^A-Za-z0-9._+-]+', '-', name).strip('-') or 'run'}"
         try:
@@ -124,15 +126,17 @@ class RunDirectory:
         return directory
 
     def mark_latest(self) -> None:
-        """Make `latest` a link to this run, in one step."""
+        """Atomically point the symlink `latest` to this run."""
         new = self.path.parent / f".latest-{self.path.name}"
         new.unlink(missing_ok=True)
         new.symlink_to(self.path.name, target_is_directory=True)
         new.replace(self.path.parent / LATEST)
 
     def write_run(self, meta: dict[str, Any]) -> None:
-        """Write run.json with its schema. Written when the run begins (status "running") and when it ends
-        ("done", or "crashed: <why>")."""
+        """Write run.json, including its schema version.
+
+        This is called when the run begins (status "running") and when it ends (status "done" or "crashed: <why>").
+        """
         self._write_json("run.json", {"schema": SCHEMA} | meta)
 
     def write_history(self, ops: Sequence[Op]) -> None:
@@ -148,9 +152,10 @@ class RunDirectory:
         self.write("columns", lambda path: write_columns(path, ops))
 
     def write_digest(self, follow: Callable[[Scan], None] = lambda scan: None) -> None:
-        """Write digest/ and columns/ in one pass over history.jsonl. Also raises HistoryError.
+        """Write digest/ and columns/ in one pass over history.jsonl. Raises RecordError or HistoryError.
 
-        follow: advances the scan while the history grows, and returns when it is complete"""
+        follow: a function that advances the scan while the history grows, and returns when the history is complete
+        """
         from crosswind.checkers.formats.columns import ColumnWriter
         from crosswind.checkers.online.scan import Scan
 
@@ -208,7 +213,7 @@ class RunDirectory:
         self.write(name, lambda path: _write_text(path, lines))
 
     def write(self, name: str, write: Callable[[Path], object]) -> Path:
-        """Let `write` make a file or directory under a temporary name, then rename it."""
+        """Create a file or directory by calling `write` with a temporary path, and then rename it to `name`."""
         final, part = self.path / name, self.path / f".{name}.{os.getpid()}.part"
         try:
             write(part)
@@ -237,9 +242,10 @@ def load(path: Path) -> Run:
 
 
 def skim(path: Path, *, afresh: bool = False) -> Run:
-    """Read a run as `load` does, but leave the operations of a long one in their file until they are asked for.
+    """Read a run like `load`, but if the history is long, read its operations only on demand.
 
-    afresh: pass over the history again, and do not rely on the run's digest"""
+    afresh: scan the history again instead of using the run's saved digest
+    """
     return _run(path, partial(_skim_history, afresh=afresh) if is_long(path) else _read_history)
 
 
@@ -320,7 +326,10 @@ def _skim_history(path: Path, torn: bool, *, afresh: bool) -> Sequence[Op]:
 
 
 def _expect_length(path: Path, length: int) -> None:
-    """Compare the history's length with the columns', since a file cut between two lines looks whole."""
+    """Raise RecordError if the history's length differs from the count saved in columns/.
+
+    Without this check, a history file that was truncated between two lines would look complete.
+    """
     columns = path / "columns" / "columns.json"
     promised = _read_object(columns).get("count") if columns.exists() else None
     if promised is not None and promised != length:
@@ -331,7 +340,7 @@ def _expect_length(path: Path, length: int) -> None:
 
 
 def _read_object(path: Path) -> dict[str, Any]:
-    """Read a JSON object of this schema."""
+    """Read a JSON object from a file. Raises RecordError if it is unreadable or has another schema version."""
     try:
         value = loads(content(path))
     except ValueError as error:

@@ -1,6 +1,6 @@
-"""Where a run's raw files hold secret values, so that a report made in another environment hides them too.
+"""Records where a run's raw files contain secrets, so that a report made in another environment can hide them too.
 
-The list has a file, an offset and a length for each value: nothing that the raw files do not hold already.
+Only a file name, an offset and a length are saved for each secret, so the list reveals nothing new.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Place = tuple[str, int, int]
 
 
 def find(run: Path) -> list[Place]:
-    """Return one place for each known secret that occurs in a run's files."""
+    """Return one (file, offset, length) for each known secret that occurs in a run's files."""
     learn()
     missing = {value.encode(errors="backslashreplace") for value in known().values}
     places = []

@@ -1,7 +1,7 @@
-"""Says by how much a run missed its time limit.
+"""Reports by how much a run exceeded its time limit.
 
-facts["load_s"] has the seconds of load and faults that were `asked` for (null: the run chose), `planned` and that it
-`took`.
+facts["load_s"] has three durations of the load and faults, in seconds: `asked` is the requested one (null if the run
+chose it), `planned` the planned one, and `took` the actual one.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ TOLERANCE_S, TOLERANCE = 2.0, 0.05
 
 
 def overrun(facts: Mapping[str, Any]) -> str:
-    """Return by how much and why the load lasted longer than asked for; "" if it did not."""
+    """Return a message that says by how much and why the load exceeded its time limit; "" if it did not."""
     times = facts.get("load_s")
     if not times or times["asked"] is None:
         return ""

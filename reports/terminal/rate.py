@@ -1,7 +1,7 @@
-"""Says why a run did not reach its rate.
+"""Explains why a run did not reach the requested rate of operations.
 
-facts["rate"] has the operations a second that were `asked` and `reached`, and the `limit`: null, or a key of _LIMITS.
-The rate `between_faults`, the mean `latency_ms` and the shares `…_busy` are measured while no fault is active.
+In facts["rate"], `asked` and `reached` are operations per second. `limit` is null or a key of _LIMITS.
+The rate `between_faults`, the mean `latency_ms` and the fractions `…_busy` are measured while no fault is active.
 """
 
 from __future__ import annotations

@@ -36,15 +36,18 @@ _RIGHT = frozenset(_HEADINGS[2:-1])
 
 
 def paint(text: str, validity: Validity, *, colour: bool) -> str:
-    """Return the text, in its verdict's colour if asked for."""
+    """Return the text in the verdict's terminal colour, or unchanged if `colour` is false."""
     return f"\x1b[{_COLOURS[validity]}m{text}\x1b[0m" if colour else text
 
 
 def verdict_lines(
     verdicts: Sequence[Verdict], *, colour: bool = False, history: History | None = None
 ) -> str:
-    """Return a line per checker with its mark, verdict, name and result, and below it the first anomaly of
-    each kind. With the history, failed transactions also get the strongest model that holds."""
+    """Format the verdicts with one line per checker, followed by the checker's first anomaly of each kind.
+
+    A checker's line has a symbol, the verdict, the checker's name and its result. If `history` is given, a failed
+    check of transactions also shows the strongest consistency model that still holds.
+    """
     wide = max((len(verdict.name) for verdict in verdicts), default=0)
     lines = []
     for verdict in verdicts:
@@ -65,9 +68,11 @@ def verdict_lines(
 
 
 def failure(path: Path, *, colour: bool = False) -> str:
-    """Say in at most ten lines of a narrow terminal why the run in `path` does not pass: the reason, the operations,
-    the leader and the faults at that moment, the report, and how to run it again. Only a long remedy or a crash point
-    takes more lines. Raises RecordError."""
+    """Explain why the run in `path` did not pass, in at most ten short lines. Raises RecordError.
+
+    The text gives the reason, the operations, the leader and the faults at that time, the report's path, and the
+    command to repeat the run. Only long advice or a crash point can make it exceed ten lines.
+    """
     run = skim(path)
     measured, findings = findings_of(run)
     command, expectation = words.reproduction(run.meta)
@@ -91,7 +96,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
 
 
 def figures(history: History) -> dict[str, int]:
-    """Return a run's operations by outcome and its leader_changes, as its report counts them."""
+    """Count a run's operations by outcome, and its leader changes. The counts match those in the report."""
     return measure(history).counts | {"leader_changes": leader_changes(history)}
 
 
@@ -129,7 +134,7 @@ def _wrapped(text: str, most: int | None = None) -> list[str]:
 
 
 def _table(rows: Sequence[Row]) -> list[str]:
-    """Return operations and events in aligned columns. What does not fit loses its middle."""
+    """Format operations and events in aligned columns. Texts that are too long are shortened, usually in the middle."""
     cells = [[row.at, row.name or row.who] for row in rows]
     left = WIDTH - 6 - sum(max(len(cell[at]) for cell in cells) for at in (0, 1)) if cells else 0
     for row, cell in zip(rows, cells, strict=True):
@@ -169,10 +174,11 @@ def table_of(rows: Sequence[Sequence[str]]) -> str:
 
 
 def run_table(rows: Sequence[Mapping[str, Any]], width: int = 1000, *, colour: bool = False) -> str:
-    """Return the table of several runs. Where it would be too wide, a last line tells where their reports are.
+    """Format a table of several runs. If it is too wide, replace the report column with a line below the table.
 
-    Each row has: run, verdict (a validity's value), ok, redirected, fail, info, leader_changes, duration_s,
-    report (a path)."""
+    Each row has the keys run, verdict (the value of a `Validity`), ok, redirected, fail, info, leader_changes,
+    duration_s, and report (a path).
+    """
     cells = [list(_HEADINGS)]
     for row in rows:
         figures = [f"{row.get(name, 0):,}" for name in (*_HEADINGS[2:6], "leader_changes")]

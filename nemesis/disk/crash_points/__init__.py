@@ -1,1 +1,1 @@
-"""The parts of the nemesis crash-point: which point is next, how nodes get there, and how they come back."""
+"""The parts of the `crash-point` nemesis, which choose a crash point, crash nodes there, and restart them."""

@@ -26,9 +26,10 @@ FURTHER = 0.7
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """The crash points at which nodes should stop: all except those in `skip`, including points never seen before.
+    """The crash points at which nodes should stop. Every point that is not in `skip` qualifies, even a new one.
 
-    point: the point that is expected, or "". within_s: how long to wait for a point under load
+    point:    the point that nodes are expected to reach, or ""
+    within_s: how long to wait for a point under load
     """
 
     point: str
@@ -37,11 +38,11 @@ class Wish:
 
 
 class Chooser:
-    """Chooses the crash points of one run, from the points that were seen and tried so far.
+    """Chooses the crash points of one run, based on the points that were seen and tried so far.
 
-    run:   the counts of this run alone
-    nodes: {(phase, point): the nodes that reached it}
-    restarted: returns the nodes that were down since their calls were last counted
+    run:       the counts for the current run only
+    nodes:     {(phase, point): the nodes that reached the point in that phase}
+    restarted: a function that lists the nodes that have been down since disk calls were last counted
     """
 
     def __init__(self, earlier: Iterable[Row] = ()) -> None:
@@ -120,7 +121,7 @@ class Chooser:
         return Wish(point, tuple(sorted(skip - {point})), PATIENCE_S)
 
     def harm(self, phase: str, point: str, harms: Sequence[str], rng: Random) -> str:
-        """Draw a kind of crash, among those that were tried less often at this point than their weights call for."""
+        """Draw the kind of crash to inject at a point, among the kinds that have not had their share of tries there."""
         had = self._all.tried[phase, point]
         rounds = 1 + min(had[harm] // HARMS[harm] for harm in harms)
         due = [max(0, rounds * HARMS[harm] - had[harm]) for harm in harms]

@@ -201,7 +201,10 @@ class Crash:
             await self._serves(self._patience_s)
 
     async def _held_during(self, nodes: Sequence[str], waiting: Awaitable[object]) -> dict[str, str]:
-        """Return {node: point} as soon as some of these armed nodes are held at a point; {} if `waiting` ends first."""
+        """Wait until at least one of the nodes is blocked at a crash point, and return {node: point}.
+
+        Return {} if the awaitable `waiting` finishes first.
+        """
         task, held = asyncio.ensure_future(waiting), dict[str, str]()
         try:
             while not held and not task.done():
@@ -268,9 +271,9 @@ class Crash:
         return conclude(self._hit, facts, complaints, proof)
 
     def _majority(self) -> list[str]:
-        """Draw a bare majority of the affected nodes, preferring those that were at the crash point.
+        """Draw a bare majority of the affected nodes, preferring the nodes that were at the crash point.
 
-        Any other node could repair their data, and so hide the damage.
+        A node that was not at the point could repair the data of the others, and so hide the damage.
         """
         order = self._draws("order").sample(self._hit, len(self._hit))
         return sorted(sorted(order, key=lambda node: node not in self._at)[: len(order) // 2 + 1])
@@ -292,9 +295,9 @@ class Crash:
 async def look(
     cluster: CanCrashAtPoints, chooser: Chooser, phase: str = LOAD, nodes: Sequence[str] = ()
 ) -> None:
-    """Count the disk calls since the last count. The calls of these nodes belong to `phase`.
+    """Add the nodes' new disk calls to the chooser's counts. The calls of `nodes` are counted under `phase`.
 
-    The calls of other nodes belong to the load, or to recovery if another fault has restarted the node.
+    The calls of any other node are counted under load, or under recovery if another fault has restarted that node.
     """
     restarted, chooser.restarted = chooser.restarted(), in_force(cluster).watch("down")
     for node, counts in (await cluster.points_seen()).items():

@@ -46,5 +46,5 @@ class Tally:
 
 
 def merged(*runs: Iterable[Row]) -> list[dict[str, Any]]:
-    """Add up the rows of several runs."""
+    """Add up the crash point counts of several runs, and return the totals as rows."""
     return Tally(chain(*runs)).rows()
