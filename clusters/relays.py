@@ -1,7 +1,7 @@
-"""Provides taps (proxies/taps.py) for nodes on hosts, so that scripts can inject faults into single exchanges there.
+"""Relays (proxies) for nodes that run on virtual hosts. They let scripts inject faults into single exchanges.
 
-A relay listens on the same host as its server. So the connection between the hosts is still a real one, and packet
-faults affect it.
+A relay inspects each connection with a tap (proxies/taps.py). The relay listens on the same host as its server. So the
+connection between the hosts is still a real one, and packet faults affect it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ RELAY_PORTS = range(64_100, 65_000)
 
 
 class Relays:
-    """The relays for all ports. They switch the current thread between hosts, and run until its event loop ends.
+    """The relays for all ports. They run until the current thread's event loop ends.
+
+    They switch that thread between the network namespaces of the hosts.
 
     taps:   if None, connections between hosts are not intercepted
     direct: {node: {port name: address}}. Each address is on the clients' loopback interface, and bypasses all faults

@@ -1,12 +1,14 @@
-"""Owns a local cluster's links and processes.
+"""The supervisor: a process that owns the links and the node processes of a local cluster.
 
     python -m crosswind.clusters.supervisor [--project COMPOSE_PROJECT]
 
 The supervisor runs in its own session, so that Ctrl-C in a terminal does not reach the nodes. The harness
 sends requests over its stdin and stdout (pipe.py). A notification {"exit": {"node", "time_ns", "code"}}
-means that a process ended although nothing had asked it to. When the harness says goodbye, or is killed and
-the supervisor's stdin ends, the supervisor kills its children, closes every link and ends. If the harness
-was killed, it also removes the Docker Compose project and the harness' temporary directories.
+means that a process has exited unexpectedly.
+
+The supervisor shuts down when the harness asks it to, or when its stdin closes because the harness was killed. It then
+kills its children and closes every link. If the harness was killed, the supervisor also removes the Docker Compose
+project and the harness' temporary directories.
 """
 
 from __future__ import annotations
@@ -170,8 +172,11 @@ class Supervisor(Tapping, ProcessVerbs):
     ) -> dict[str, Any]:
         """Release held requests, or wait up to `wait_s` for traffic. Then wait briefly for the system to become idle.
 
-        Result: {"quiet": whether it is idle, "steps": as Gate.report, "lifted": whether a fault has stopped the holding
-        of requests, "armed": whether a fault still waits for its exchange}.
+        Return a dict with these keys:
+        quiet:  whether the system is idle
+        steps:  the result of Gate.report
+        lifted: whether requests are no longer held, because of a fault
+        armed:  whether a fault is still waiting for the exchange that triggers it
         """
         for step in [number] if isinstance(number, int) else number or ():
             self._gate.release(step, keep_reply=keep_reply)

@@ -1,6 +1,7 @@
 """Makes a copy of a user's Compose file for one run.
 
-The copy runs beside the original and other copies: it shares no name, port, network, built image or data with them.
+The copy can run at the same time as the original and other copies. It shares no name, port, network, built image
+or data with them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Refuses Compose files whose copy could still reach the user's data, containers or networks."""
+"""Rejects a Compose file if a test copy of it could access the user's own data, containers or networks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Finds the servers outside a Compose file that the settings of its services refer to.
+"""Finds the external servers that are named in the settings of a Compose file's services.
 
 Trials repeat writes, so such a server would get each write many times. This module only reads the text of the
 settings. It makes no DNS lookups and opens no connections.

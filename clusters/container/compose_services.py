@@ -45,7 +45,7 @@ class Service:
 
     kind:      one of KINDS, or "" if the file does not show the kind
     ports:     the ports on which it listens when it is ready; None if they must be found from its sockets
-    is_store:  whether it is a data store. This is also true for a store that Crosswind cannot read, which has no login
+    is_store:  whether it is a data store, even one that Crosswind cannot read. Such a store has no `login`
     published: {port in the container: port on this machine}
     copies:    the files and folders that `private_copies.fill` copies into its container
     """
@@ -83,8 +83,8 @@ class Stack:
     """A Compose file that is safe to copy.
 
     file:     the output of `docker compose config`, with the user's data replaced by new volumes
-    gaps:     a sentence for each place that holds state which Crosswind neither reads nor resets
-    notes:    a sentence for each unexpected difference between the copy and the original
+    gaps:     messages that say where the services keep state that Crosswind neither reads nor resets
+    notes:    messages that describe unexpected differences between the copy and the original
     settings: {name: value} of the file's settings, including all secrets
     """
 

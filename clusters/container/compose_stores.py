@@ -25,7 +25,7 @@ class Login:
 
 @dataclass(frozen=True)
 class _Signs:
-    """The signs by which one kind of store is recognised. All but the port are regular expressions."""
+    """The properties that identify one kind of data store. All fields except the port are regular expressions."""
 
     port: int
     images: str

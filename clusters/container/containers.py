@@ -1,4 +1,4 @@
-"""Freezes, kills, stops and starts a cluster's containers. The state that Docker reports proves each fault."""
+"""Freezes, kills, stops and starts a cluster's containers. Each fault is verified by asking Docker for the state."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Docker engine, called through its SDK, each call in a thread of its own."""
+"""A client for the Docker engine. It uses the Docker SDK, and runs each call in a separate thread."""
 
 from __future__ import annotations
 

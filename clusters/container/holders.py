@@ -1,8 +1,8 @@
-"""The part of a Compose file's copy that outlives restarts: its networks, the side container, and the holders.
+"""The parts of a Compose project's copy that survive restarts: the networks, the side container, and the holders.
 
-A holder is a container that only sleeps. It owns the addresses and names of a service, and the service's container
-joins the holder's network namespace. So the addresses survive every restart, and the relays are in place before the
-service's program runs. An exploration keeps the holders from one cluster to the next, and gives each cluster new
+A holder is a container that only sleeps. It owns the addresses and host names of a service, and the service's container
+joins the holder's network namespace. So the addresses survive every restart, and the relays (proxies) are ready before
+the service starts. An exploration reuses the holders for all its clusters, but gives each cluster new service
 containers and volumes.
 """
 

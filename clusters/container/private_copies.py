@@ -30,7 +30,7 @@ class Copy:
     """A folder or file of this machine, and the path to which it is copied in a container.
 
     left_out:  subfolders whose content is not copied
-    at_target: whether the engine accepts files only at the target path, because the rest of the container is read-only
+    at_target: whether files must be uploaded directly to the target path, since the rest of the container is read-only
     """
 
     source: Path

@@ -1,7 +1,8 @@
-"""A helper container ("side container") that acts on other containers, so their images need neither a shell nor root.
+"""A helper container (the "side container") that acts on other containers, which then need neither a shell nor root.
 
-It sees the processes of the Docker host, and runs the packet shaper in their network namespaces. The code of the shaper
-or the supervisor is sent over stdin, so its image needs only Python. Nothing here needs root on this machine.
+The side container sees all processes of the Docker host, and runs the packet shaper in their network namespaces. It
+receives the code of the shaper or the supervisor over stdin, so its image needs only Python. This module does not need
+root on this machine.
 """
 
 from __future__ import annotations

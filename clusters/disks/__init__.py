@@ -1,4 +1,4 @@
-"""A disk that can lose power, become slow, fail and be full: a file system for tests, without root.
+"""A file system for tests that simulates power failures and a slow, failing or full disk. It does not need root.
 
 The kernel's FUSE driver sends every file operation below a directory to a Crosswind process (daemon.py). That process
 keeps the files' bytes in unnamed files of the host. In memory it keeps only an undo log of the unsynced changes

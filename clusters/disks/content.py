@@ -16,8 +16,9 @@ _ZEROS = bytes(PAGE_BYTES)
 class Content:
     """The bytes of one file, kept in an unnamed file on the host.
 
-    After a power failure, the file has the length `safe_bytes`. Up to offset `solid_bytes` it keeps its current bytes,
-    but the old pages saved in `undo` are restored. The rest reads as zeros, so appended bytes need no undo data.
+    After a power failure, the file's length is `safe_bytes`. Before the offset `solid_bytes`, the file keeps its
+    current bytes, except that the old pages saved in `undo` are restored. After that offset, the file reads as zeros,
+    so appended bytes need no undo data.
 
     path: the file's most recent path, for messages
     """
@@ -160,7 +161,7 @@ class Content:
     def _written_bytes(self, start: int, end: int) -> int:
         """Count the bytes in this range that a power failure would lose.
 
-        Below the offset `safe_bytes`, only non-zero bytes count, because the disk has zeros there anyway.
+        Before the offset `safe_bytes`, only non-zero bytes count, because lost bytes there read as zeros anyway.
         From that offset on, every byte counts.
         """
         count = max(0, end - max(start, self.safe_bytes))

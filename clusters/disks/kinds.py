@@ -39,7 +39,7 @@ def _is_random(token: str) -> bool:
 
 
 class Kinds:
-    """The path patterns, such as `wal/#.wal`, that were seen on one disk. Their number is limited."""
+    """The path patterns, such as `wal/#.wal`, that were seen on one disk. Only a limited number of patterns is kept."""
 
     def __init__(self) -> None:
         self._in: dict[str, set[str]] = {}

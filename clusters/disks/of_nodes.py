@@ -32,7 +32,8 @@ class Disks:
     damaged:    the nodes whose files are permanently damaged
     filled:     the nodes whose disk a fault has ever made full
     pass_syncs: whether the disks receive the sync() and syncfs() calls of processes started with `command`
-    look:       a callback for clusters that must poll for exits; called before the result of `excuses` changes
+    look:       an optional callback that checks whether a node has exited, for clusters that must poll for exits.
+                It is called before a change that affects whether the disk explains an exit (see `excuses`)
     """
 
     def __init__(self, *, private: bool = True) -> None:
@@ -67,8 +68,8 @@ class Disks:
     async def command(self, node: str, command: Sequence[str]) -> list[str]:
         """Return the command that starts a node on its disk.
 
-        Files that outside processes have written to the node's directory are hidden by the mount, so this first moves
-        them onto the disk.
+        Other processes may have written files to the node's directory. The mount would hide these files, so this
+        method first moves them onto the disk.
         """
         await asyncio.to_thread(self._disks[node].take)
         return self._disks[node].command(command, pass_syncs=self.pass_syncs)
@@ -148,7 +149,7 @@ class Disks:
         """Disarm a node's disk, and let its blocked calls continue (Disk.release).
 
         To crash the node at the crash point, kill it before this call.
-        fail: whether the call at the crash point fails. An exit of the node is then expected until `heal`
+        fail: whether the call at the crash point fails. If so, the node is allowed to exit until `heal` is called
         """
         if fail and await self.disarm([node]):
             await self._set_failing(node, failing=True)
@@ -226,7 +227,7 @@ class Disks:
 
 
 class HasDisks(ABC):
-    """A base for clusters that support disk faults. nemesis/nemesis.py defines the verbs and facts."""
+    """A base class for clusters with disk faults. nemesis/nemesis.py describes the methods and their results."""
 
     in_containers = False
 

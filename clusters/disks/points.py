@@ -3,8 +3,9 @@
 While the disk is blocked ("stands still"), every call that changes or syncs it waits, as if its thread had not been
 scheduled. So the disk is in a state that a real crash can leave.
 
-At an `after` point, the call also waits without being applied, and is applied only when its program dies. No program
-can tell the difference, and the call can still be made to fail without leaving the kernel's caches wrong.
+At an `after` point, the call is not applied at once either. It waits, and is applied only when the calling program
+dies. Programs cannot observe this delay. The delay allows the disk to fail the call instead, without making the
+kernel's caches inconsistent.
 """
 
 from __future__ import annotations

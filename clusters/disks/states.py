@@ -1,27 +1,32 @@
-"""The states in which a power failure can leave a disk, after ALICE (OSDI 2014) and CrashMonkey (OSDI 2018).
+"""The states in which a power failure can leave a disk. Based on ALICE (OSDI 2014) and CrashMonkey (OSDI 2018).
 
-A state is what was durable, plus some of the unsynced changes. Four rules keep it possible on a real disk:
+A crash state is the durable data plus some of the unsynced changes. Four rules ensure that a real disk could produce
+each state:
 
-- The journal keeps its order. It holds names, sizes, extended attributes, and where a file's new blocks are.
+- Journal entries reach the disk in order. They record names, sizes, extended attributes, and the location of a file's
+  new blocks.
 - The sectors of files reach the disk in any order, before or after the journal.
-- A sector is written whole, so it has all earlier writes to it.
-- A new block reads as zeros until all of the write that needed it has arrived there. The file may have its new
-  length before that, since ext4 puts the length into the journal when it submits the write.
+- A sector is written as a whole, so it includes all earlier writes to that sector.
+- A new block reads as zeros until the write that allocated it has completely reached the block. The file may have its
+  new length earlier, because ext4 records the length in the journal when it submits the write.
 
-These states are tried. A sector has 512 bytes, and a block 4 KiB.
+The following states are tested. A sector has 512 bytes, and a block has 4 KiB.
 
-- nothing, everything: none of the changes; all of them.
-- each prefix: the changes up to one.
-- all but one: all except one write; or all writes, but the journal only up to one change.
-- only one: one write; or the journal up to one change, and no write.
-- torn: a prefix, and a part of the next write: its first or last sector, either half, or all but its first, middle
-  or last sector.
-- zeros: the new length of a file, but not its appended bytes, which read as zeros: for all files; for the next
-  append after a prefix, or only for its end; or for one file from one append on, with all else.
+- nothing: no change survives.
+- everything: all changes survive.
+- each prefix: the first n changes survive, for each n.
+- all but one: all changes survive except one write. Or all writes survive, but only a prefix of the journal.
+- only one: a single write survives. Or a prefix of the journal survives, but no write.
+- torn: a prefix survives, with a part of the next write. That part is the first or last sector, either half, or
+  everything except the first, middle or last sector.
+- zeros: a file keeps its new length, but the appended bytes read as zeros. This affects one of the following:
+  - all files;
+  - the next append after a prefix, or only the end of that append;
+  - one append and all later appends to the same file, while all other changes survive.
 
-If there are too many, a trial tries nothing, everything, the journal alone, and a sample drawn from the seed. Most
-of the sample is "all but one", and up to a fifth is "zeros". With CROSSWIND_TRIAL, that fifth comes on top of the
-limit.
+If there are too many states, a trial tests "nothing", "everything", the journal without any write, and a random sample
+that depends on the seed. Most of the sampled states are "all but one", and up to a fifth are "zeros". If
+CROSSWIND_TRIAL is set, the "zeros" states do not count towards the limit.
 """
 
 from __future__ import annotations
@@ -64,10 +69,10 @@ class State(NamedTuple):
 
     start, end: the writes in this range have reached the disk
     journal:    the journal has reached the disk up to this position, exclusive
-    without:    this write is missing, and so are later writes to its sectors
+    without:    the position of a missing write. Later writes to the same sectors are missing too
     tear:       only this part (TEARS) of the last write has reached the disk
-    zeros:      whether the journal also has the lengths of the missing appends, so that they read as zeros. The
-                appends to the same file that follow `without` are then missing too
+    zeros:      whether missing appends still make their file longer, so that their bytes read as zeros. If so, all
+                appends to the same file after the write `without` are missing too
     """
 
     start: int = 0

@@ -3,8 +3,8 @@
     python -I -S syncs.py DIRECTORY COMMAND...
 
 A seccomp filter blocks each of these calls while a helper process tells the disk about it. The helper ends with the
-command's last descendant. If the filter cannot be installed, the command runs without it, and the disk does not get
-the message LISTENING.
+command's last descendant. If the filter cannot be installed, the command runs without it. The disk detects this,
+because it does not receive the message LISTENING.
 
 The filter also intercepts the calls that open a file for writing or rename one, and their paths are appended to
 `log_of(DIRECTORY)`. This script starts with every server, so it imports as little as possible.

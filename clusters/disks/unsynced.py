@@ -20,7 +20,8 @@ class Write:
         sectors, so a sector that reaches the disk also has all earlier writes to it
     new_pages:    the pages that had no block before. Only the journal records where their new blocks are
     size_before, size_after: the size of the file before and after the write
-    size_follows: a size that the journal makes durable even without the bytes (Content.fills_a_block)
+    size_follows: the file size that the next journal commit makes durable, even if the written bytes are lost
+        (see Content.fills_a_block)
     """
 
     path: bytes

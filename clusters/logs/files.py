@@ -20,7 +20,7 @@ _WILDCARDS = {"**/": "(?:.*/)?", "**": ".*", "*": "[^/]*"}
 
 
 class Source(NamedTuple):
-    """The local path of a log file. If set, `inode` is used to detect that the path now refers to another file."""
+    """The local path of a log file. If `inode` is set, it is used to detect that another file has replaced this one."""
 
     path: str
     inode: int | None = None

@@ -13,7 +13,7 @@ from crosswind.system.description import Description
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """The log files of one node, and the forbidden patterns. No line in these files or in its output may match one."""
+    """The log files of one node, and the patterns that must not appear in these files or in the node's output."""
 
     files: tuple[str, ...] = ()
     patterns: tuple[re.Pattern[str], ...] = ()

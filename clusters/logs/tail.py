@@ -1,6 +1,6 @@
-"""Reads the lines that are new in some files, which may be rotated, truncated or replaced at any time.
+"""Reads new lines from log files that may be rotated, truncated or replaced at any time.
 
-A file is recognized by its content, since neither its name nor its inode lasts.
+A file is recognized by its content, because both its name and its inode can change.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class _Read:
     """How far one log file has been read.
 
     marks:    (offset, checksum of all bytes before the offset) after each read
-    complete: whether the file can have no unread lines, because its writer had ended or had moved to another file
+    complete: whether the file was read to its end after its writer had exited or had switched to another file
     """
 
     marks: list[tuple[int, int]] = field(default_factory=lambda: [(0, 0)])

@@ -1,1 +1,1 @@
-"""This machine: addresses, scratch directories, clocks, and the pipe to the supervisor."""
+"""Helpers for the local machine: addresses, temporary directories, clocks, and the pipe to the supervisor."""

@@ -1,12 +1,14 @@
-"""Leases blocks of loopback addresses, so that parallel runs never use the same.
+"""Leases blocks of loopback addresses, so that parallel runs never use the same address.
 
-Block b is 127.77.b.0/24: site i listens on 127.77.b.i with the usual ports, and dials site j through the
-link listener 127.77.b.(100 + i), port 16000 + j. If only 127.0.0.1 can be bound (macOS), block b is 128
-ports on it instead. No two blocks share ports of object stores, which also listen on other addresses. All ports
-are below the ephemeral range, so no outgoing connection takes one by chance.
+Block b is 127.77.b.0/24. Site i (a node, for example) listens on 127.77.b.i, on the usual ports. It connects to site j
+through a proxy at 127.77.b.(100 + i), port 16000 + j. If only 127.0.0.1 can be bound (macOS), a block is instead
+a range of 128 ports on that address.
 
-A lease is an flock on a file of the user's own. The supervisor and its children all hold it, and the kernel
-releases it when the last of them has ended.
+Object stores also listen on addresses outside their block, so each block has different ports for them. All ports are
+below the ephemeral range, so an outgoing connection never takes one by chance.
+
+A lease is an flock on a file that belongs to the user. The supervisor and all its children hold the lock. The kernel
+releases it when the last of these processes exits.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Sends Python code over stdin to a container or a machine where nothing of ours is installed."""
+"""Sends Python code over stdin to a container or a machine on which Crosswind is not installed."""
 
 from __future__ import annotations
 

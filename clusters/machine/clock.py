@@ -63,7 +63,7 @@ def _wait(done: Future[None]) -> None:
 
 
 class VirtualClock:
-    """A simulated cluster's own time."""
+    """The virtual clock of a simulated cluster."""
 
     virtual = True
 

@@ -1,4 +1,4 @@
-"""Faults of this host itself, which must not count against the system under test."""
+"""Detects problems of the host, such as a full disk. They must not be blamed on the system under test."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class StandstillError(Exception):
-    """No event is left, but the run has not ended."""
+    """Raised if the run has not ended, but no more events are scheduled."""
 
 
 class RestlessError(Exception):

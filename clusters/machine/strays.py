@@ -1,4 +1,4 @@
-"""Recognises processes that have lost their parent and have no reaper (reaper.py). Linux only."""
+"""Recognises orphaned processes that no reaper process (reaper.py) has adopted. Linux only."""
 
 from __future__ import annotations
 

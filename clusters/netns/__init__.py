@@ -1,1 +1,1 @@
-"""Faults between network namespaces."""
+"""Injects network faults between Linux network namespaces."""

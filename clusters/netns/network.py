@@ -143,7 +143,7 @@ class Links(ABC):
 
 
 class Network(Links):
-    """The links of one running shaper."""
+    """The network links that one running packet shaper controls."""
 
     def __init__(self, process: asyncio.subprocess.Process, ended: Callable[[ClusterError], None]) -> None:
         super().__init__()
@@ -219,7 +219,7 @@ class Network(Links):
 
 
 class HasNetwork:
-    """A base for clusters with a Network. nemesis/nemesis.py defines the verbs and facts."""
+    """A base class for clusters with a Network. nemesis/nemesis.py describes the methods and their results."""
 
     _network: Network | None = None
 

@@ -1,1 +1,1 @@
-"""Clusters of the orchestrator: local processes, containers and the simulator."""
+"""Clusters that run the orchestrator as local processes, in containers, or in the simulator."""

@@ -1,4 +1,4 @@
-"""The compose project of a Docker cluster: its containers' names and addresses, and how they are made."""
+"""Creates the Compose project of a Docker cluster, and defines the names and addresses of its containers."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ def container(slot: int, site: str) -> str:
 def environment(slot: int) -> dict[str, str]:
     """Return the Compose variables of a slot: its names, subnets and published ports.
 
-    All other variables are reset to their defaults, because only a run's plan may change them, and not the user's
-    environment.
+    All other variables are reset to their defaults. Only a run's plan may change them; the user's environment must
+    have no effect.
     """
     ports = ("MINIO_PORT", "MINIO_CONSOLE_PORT", "CP_AWS_PORT", "CP_GCP_PORT", "CP_AZURE_PORT")
     tunables = re.findall(r"^([A-Z][A-Z0-9_]*)=", FILE.with_name(".env.example").read_text(), re.MULTILINE)

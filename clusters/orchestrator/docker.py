@@ -1,8 +1,7 @@
-"""The Docker cluster: nine containers on three networks, with real gRPC and fsync, and a gateway between
-the clouds.
+"""The Docker cluster: nine containers on three networks, with real gRPC and fsync, and a gateway between the clouds.
 
-Each cluster is a compose project with its own subnets (slots.py). Clients run in a tenth container; this
-host opens no connection to the cluster.
+Each cluster is a Compose project with its own subnets (slots.py). Clients run in a tenth container, so this host
+opens no connection to the cluster.
 """
 
 from __future__ import annotations
@@ -38,18 +37,19 @@ POLL_S = 0.05
 class DockerCluster(Observed, HasDisks):
     """Three control-plane nodes, four workers, the gateway and the object store, each in a container.
 
-    cross_cloud_ms: delay between clouds, one way
-    data_dir:       the directory for measurements of the host's lag and for the pipes' errors
+    cross_cloud_ms: the one-way delay between clouds
+    data_dir:       the directory for measurements of the host's lag and for the stderr of helper processes
     mutant:         the planted bug with which the control plane starts
-    store:          ignored, since there always is an object store
-    attach:         use the cluster of `make sim-up`, wipe its control plane's data, and leave it running
+    store:          ignored, because this cluster always has an object store
+    attach:         whether to use the cluster that `make sim-up` has started. The data of its control plane is
+                    deleted first, and the cluster keeps running afterwards
     disks:          whether the logs of the control plane are on disks that can lose power, as in LocalCluster
     env:            further variables of the compose file (compose/.env.example)
 
     starts, exits: as in LocalCluster
 
-    The methods for faults return the facts of nemesis/nemesis.py. They also take names of workers and
-    services.
+    nemesis/nemesis.py describes the fault methods and their results. These methods accept the names of workers and
+    services as well as nodes.
     """
 
     name = "docker"

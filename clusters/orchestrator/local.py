@@ -1,7 +1,6 @@
-"""The local cluster: real processes on loopback addresses, with real gRPC and fsync, connected by links
-that can be cut.
+"""The local cluster: real processes on loopback addresses, with real gRPC and fsync, and links that can be cut.
 
-Needs no root and no containers. A supervisor process owns the links and the processes (supervisor.py).
+It needs neither root nor containers. A supervisor process owns the links and the processes (supervisor.py).
 """
 
 from __future__ import annotations
@@ -32,24 +31,22 @@ START_TIMEOUT_S = 40.0
 
 
 class LocalCluster(Observed, Supervised):
-    """A cluster of `nodes` (1, 3 or 5) control-plane nodes and, with `workers`, four workers, in three
-    clouds.
+    """A cluster of 1, 3 or 5 control-plane nodes in three clouds. If `workers` is true, it also has four workers.
 
-    cross_cloud_ms: delay between clouds, one way; links within a cloud add none
-    delays_ms:      {(site, site): delay one way} for ordered pairs with another delay
-    data_dir:       the nodes' data, in one directory each; it stays when the cluster has stopped
+    cross_cloud_ms: the one-way delay between clouds. Links within a cloud have no delay
+    delays_ms:      {(source, destination): one-way delay} for links that differ from that default
+    data_dir:       has one subdirectory for each node's data. It is kept after the cluster stops
     mutant:         the planted bug with which the control plane starts (system/orchestrator/mutants)
-    store:          also start an object store, the service minio, which workers reach through links
-    disks:          whether the logs of the control plane are on disks that can lose power (disks/), for the faults
-        that need it
-    env:            further environment variables of every process. With TLS_DIR, here or in our own environment,
-                    connections are encrypted; then links cannot tell messages from other bytes
+    store:          whether to also start an object store (the service "minio"). Workers reach it through links
+    disks:          whether the control plane's logs are on disks that can lose power (disks/). Some faults need this
+    env:            additional environment variables for every process. If TLS_DIR is set here or in this process,
+                    connections are encrypted, and links cannot distinguish messages from other bytes
 
-    starts: {node: number of boots}
-    exits:  {"node", "time_ns", "code", "why"} of processes that ended although nothing had asked them to
+    starts: {node: number of starts}
+    exits:  a dict {"node", "time_ns", "code", "why"} for each process that exited unexpectedly
 
-    The methods for faults return the facts of nemesis/nemesis.py. They also take names of workers and
-    services.
+    nemesis/nemesis.py describes the fault methods and their results. These methods accept the names of workers and
+    services as well as nodes.
     """
 
     name = "local"
@@ -136,11 +133,12 @@ class LocalCluster(Observed, Supervised):
             await self._disks.unmount()
 
     async def save_logs(self, into: Path) -> None:
-        """Copy the nodes' files to into/<node>/ (stdout.log, stderr.log, wal.jsonl, events-*.jsonl, and
-        metrics.prom if the node answers), and write into/lag.jsonl and into/exits.jsonl.
+        """Copy each node's files to `into`/<node>/, and write lag.jsonl and exits.jsonl to `into`.
 
-        All nodes are paused meanwhile. Otherwise a node could commit entries that are missing in the copies
-        of other nodes' logs, and a correct system would look guilty.
+        The files are stdout.log, stderr.log, wal.jsonl and events-*.jsonl, plus metrics.prom if the node answers.
+
+        All nodes are paused during the copy. Otherwise a node could commit entries that are missing from the copies
+        of other nodes' logs, and a correct system would appear to have a bug.
         """
         if self._supervision is not None and self._failure.done():
             return  # nodes that ended at different times would make a correct system look guilty

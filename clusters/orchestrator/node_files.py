@@ -1,4 +1,4 @@
-"""Copies what a node of the orchestrator has written into the run's record."""
+"""Copies the files of an orchestrator node to the directory of the saved run."""
 
 from __future__ import annotations
 

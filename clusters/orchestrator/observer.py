@@ -1,4 +1,4 @@
-"""Asks nodes for their health, status and workers, directly and not through links."""
+"""Asks nodes for their health, status and workers. The requests bypass the links, so network faults do not apply."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Makes the gateway delay, drop, duplicate, reorder, corrupt or slow down packets, and reads its counts.
+"""Makes the gateway delay, drop, duplicate, reorder, corrupt or slow down packets, and reads its counters.
 
-The gateway's counts are the proof. A round trip is the time for which the gateway held packets in both
-directions, measured since the last change.
+The counters prove that a fault had an effect. The reported round-trip time is the sum of the gateway's delays in both
+directions, measured since the link's settings last changed.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One run of a node's command: the command's process, its descendants, and its parent, the reaper (reaper.py)."""
+"""One execution of a node's command. It includes the process, its descendants, and its parent (reaper.py)."""
 
 from __future__ import annotations
 
@@ -29,7 +29,8 @@ class Child:
 
     on_exit(code): called if the command exits unexpectedly. The node's other processes are then killed
     host:     the host on which the command runs
-    daemons:  whether the command may daemonise on a host. After exit code 0, the node runs until its last process ends
+    daemons:  whether the command may daemonise when it runs on a host. If so, and the command exits with code 0, the
+              node counts as running until its last process exits
     pid:      the command's process id
     code:     the command's exit code (negative for a signal), or None while the command runs
     gone:     a future that completes when the last process has ended

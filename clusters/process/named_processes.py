@@ -1,4 +1,4 @@
-"""Injects faults into processes that are already running here. Only the named ones and their descendants are hit."""
+"""Injects faults into running processes on this machine. Only the named ones and their descendants are affected."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ POLL_S = 0.01
 class NamedProcesses:
     """Running processes that the user has named as targets of faults. A process that has ended cannot be restarted.
 
-    nemesis/nemesis.py defines the verbs and facts.
+    nemesis/nemesis.py describes the methods and their results.
 
     words: the ids of the processes, or the names of their programs
-    nodes: names such as "mydb (pid 4711)", in the same order, after `start`
+    nodes: names such as "mydb (pid 4711)", in the order of `words`; set by `start`
     """
 
     nodes: tuple[str, ...] = ()

@@ -1,6 +1,7 @@
-"""The supervisor's nodes: it starts, pauses and kills them, and notices when they end by themselves.
+"""Starts, pauses and kills the supervisor's nodes, and detects unexpected exits.
 
-A node is its command and all descendants, whatever their process group, session or parent (child.py).
+A node consists of its command's process and all descendants, even those that change their process group, session or
+parent (child.py).
 """
 
 from __future__ import annotations

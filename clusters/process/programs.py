@@ -1,4 +1,4 @@
-"""Finds out from the kernel which executables and scripts some processes run."""
+"""Asks the kernel which executables and scripts the given processes are running."""
 
 from __future__ import annotations
 

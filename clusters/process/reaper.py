@@ -5,7 +5,8 @@
 The reaper writes the command's exit code to the socket, and exits when the node's last process has exited. If the other
 end of the socket closes, the reaper kills all of the node's processes. Each node has a reaper, so this module imports
 as little as possible.
-On a host, the reaper has pid 1. It exits with the exit code of the last process, which may be a daemon.
+If the node has its own pid namespace, the reaper has pid 1 there. It then exits with the exit code of the last process,
+which may be a daemon.
 """
 
 from __future__ import annotations

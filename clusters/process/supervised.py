@@ -17,7 +17,7 @@ from crosswind.clusters.proxies.links import CutKind
 
 
 class Supervised(HasDisks):
-    """A base for clusters whose nodes a supervisor runs. nemesis/nemesis.py defines the verbs and facts."""
+    """A base class for clusters that use a supervisor. nemesis/nemesis.py describes the methods and their results."""
 
     capabilities = frozenset(
         {"cut", "hold", "pause", "kill", "delay", "clock", "clock-jump", "power", "disk", "disk-files"}

@@ -1,4 +1,4 @@
-"""Gives nodes a small share of the CPU, without root: they are stopped and continued many times a second."""
+"""Limits nodes to a small share of the CPU by stopping and resuming them many times a second. Does not need root."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ REMEDIES = {
 class Wrong:
     """The wall-clock fault of one node.
 
-    read: {(pid, vDSO address): statistics on the clock reads of the program that has its vDSO at that address}
+    read: {(pid, vDSO address): statistics on the clock reads}. The address changes when a process calls exec
     """
 
     jump_ns: int
@@ -81,12 +81,12 @@ class WallClocks:
         return {name: {"pids": [pid for pid, _ in wrong.read]}}
 
     async def unskew(self, name: str) -> Facts:
-        """Make a node's clock correct again. Facts: {name: {"reads", "true_ms", "gained_ms", "true_reads"}}.
+        """Make a node's clock correct again. Return {name: {"reads", "true_ms", "gained_ms", "true_reads"}}.
 
         reads:      how often the node has read the clock
-        true_ms:    how long the clock had been wrong at the last read
-        gained_ms:  how far ahead it was then
-        true_reads: the reads at which a flickering clock was correct
+        true_ms:    the real time from the start of the fault to the last read
+        gained_ms:  how far ahead the clock was at the last read
+        true_reads: the number of reads at which a flickering clock was correct
         """
         wrong = self._wrong.get(name)
         if wrong is None:

@@ -1,4 +1,4 @@
-"""Holds requests in the taps, releases them one at a time, and detects when the system is idle.
+"""Holds requests in the proxies, releases them one at a time, and detects when the system is idle.
 
 This module sees only connections. harness/scripted/schedule.py decides which actor a request belongs to, and which
 request is released next.
@@ -55,8 +55,8 @@ class Gate:
 
     workers:  the nodes that have no port
     servers:  {node: a separate connection for querying that node's lock waits}
-    activity: a function that takes the nodes to ignore. Its result changes whenever a thread has run, and is None
-        while a thread is running
+    activity: a function that detects CPU activity; its argument is the nodes to ignore. It returns None while a thread
+        is running. Otherwise it returns a value that changes whenever a thread has run
     """
 
     def __init__(

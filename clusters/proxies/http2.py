@@ -1,4 +1,4 @@
-"""Splits HTTP/2 (RFC 9113, section 4) into the connection's control frames and the messages on it."""
+"""Separates the control frames of an HTTP/2 connection (RFC 9113, section 4) from the frames that carry messages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _WHOLE = (PREFACE, SETTINGS, PING, GOAWAY, WINDOW_UPDATE)
 
 
 class Frame(NamedTuple):
-    """A frame. size_bytes: including its header."""
+    """An HTTP/2 frame. `size_bytes` includes the frame header."""
 
     kind: int
     flags: int

@@ -1,4 +1,4 @@
-"""How a user names a link, such as "api -> db": the caller, and then the server."""
+"""Parses link names such as "api -> db". The caller is on the left, and the server is on the right."""
 
 from __future__ import annotations
 

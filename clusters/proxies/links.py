@@ -1,13 +1,16 @@
-"""Links between sites, which delay, throttle and hold back bytes.
+"""Links between sites (nodes, workers or clients). A link can delay, throttle and hold back bytes.
 
-A Link leads from one site to another, and has a delay, a rate, a cut and counters. It carries one direction
-of every connection between the two, whichever of them opened it. A Flow is that direction of one
-connection.
+A Link leads from one site to another, and has a delay, a rate limit, a cut state and counters. It carries one direction
+of every connection between the two sites, no matter which site opened the connection. A Flow is one direction of a
+single connection.
 
-A cut of kind "packets" imitates dropped packets: the link neither reads (so the sender's buffer soon fills
-up) nor writes, and also holds back the ends of connections. Bytes in flight wait, as if lost and not yet
-retransmitted. A cut of kind "messages" goes on reading, but passes only HTTP/2's control frames. Bytes of a
-connection are never dropped: they are released in order, or the connection is reset.
+There are two ways to hold back bytes:
+
+- A cut of kind "packets" imitates dropped packets. The link stops reading, so the sender's buffer soon fills up. It
+  also stops writing, and does not forward a close or reset. Bytes in flight wait, as if they awaited retransmission.
+- A cut of kind "messages" continues to read, but forwards only HTTP/2 control frames.
+
+A link never drops bytes. Either it delivers them later, in order, or the connection is reset.
 """
 
 from __future__ import annotations
@@ -141,13 +144,13 @@ class Link:
         return [harm for harm, lasts in harms.items() if lasts]
 
     def facts(self) -> dict[str, Any]:
-        """Return the counters since `mark`.
+        """Return the counters since the last call of `mark`.
 
-        held_bytes:       bytes held back by a cut
-        passed_bytes:     bytes written to the other end
-        passed_messages:  DATA frames among them
-        quiet_ms:         time since the last message passed or, if none did, since `mark`
-        held_connections: connections opened during a cut
+        held_bytes:       the number of bytes that a cut has held back
+        passed_bytes:     the number of bytes written to the other end
+        passed_messages:  the number of DATA frames in those bytes
+        quiet_ms:         the time since the last forwarded message, or since `mark` if there was none
+        held_connections: the number of connections that were opened during a cut
         """
         return {
             "held_bytes": self.held_bytes + sum(flow.held_bytes() for flow in self.flows),
@@ -164,7 +167,7 @@ class Flow:
     on_end(end): called after the sender's close or reset was forwarded, or could not be forwarded
     on_data:     called with the bytes that are read. It must call `take` with the bytes to send to the receiver
     on_fin:      called when the sender's FIN is read, before the link's delay
-    counted:     False for Crosswind's own measurement traffic, which is no evidence that a fault had an effect
+    counted:     whether the traffic counts as evidence of a fault's effect. False for Crosswind's own measurements
     """
 
     def __init__(

@@ -42,7 +42,7 @@ CLIENT = "client"
 
 
 class Route:
-    """The connections from one node to another, whatever port they go to."""
+    """All connections from one node to another, on any port."""
 
     def __init__(self) -> None:
         self.connections: dict[Connection, None] = {}

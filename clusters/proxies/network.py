@@ -26,8 +26,8 @@ ROUND_TRIPS = 3
 class Network:
     """The links between all sites of a cluster.
 
-    delays_s: {ordered pair of sites: delay one way}, 0 if missing
-    seed:     decides the jitter
+    delays_s: {(source, destination): one-way delay}. Other links have no delay
+    seed:     the random seed for the jitter
     """
 
     # How long a new fault waits for traffic that shows it.

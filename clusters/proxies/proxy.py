@@ -36,7 +36,8 @@ _IP_BIND_ADDRESS_NO_PORT = 24
 class Connection:
     """A proxied connection from one site to another. It has one Flow for each direction.
 
-    The cuts of its two links apply to it. The network calls `obey` whenever a cut begins or ends.
+    The connection uses two links, one for each direction, and a cut of either link affects it. The network calls `obey`
+    whenever a cut begins or ends.
     """
 
     def __init__(
@@ -53,13 +54,13 @@ class Connection:
         counted: bool = True,
         new_socket: Callable[[], socket.socket] = socket.socket,
     ) -> None:
-        """Start to carry a client's connection to its destination.
+        """Start forwarding a client's connection to its destination.
 
         stall_limit_s: the connection is reset if it stalls for longer
         source_host:   the source address that the destination sees
         on_refused:    called if the destination refuses that address
         counted:       as in Flow
-        new_socket:    makes the socket that dials, for a destination in another network namespace
+        new_socket:    creates the outgoing socket; needed if the destination is in another network namespace
         """
         self._new_socket = new_socket
         self.counted = counted

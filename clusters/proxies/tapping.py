@@ -1,4 +1,4 @@
-"""The supervisor's verbs for faults on requests and replies (taps.py)."""
+"""The supervisor's handlers for injecting faults into single requests and replies (taps.py)."""
 
 from __future__ import annotations
 

@@ -1,9 +1,10 @@
 """Inspects the requests and replies of connections, and decides which of them a fault hits.
 
-A late reply is delivered when its caller sends the next request on that connection, cancels the request, or closes
-the connection. Each of these proves that the caller has given up. The caller also counts as having given up if it sends
-the same request on another connection, or replies to a request that it has received itself. With concurrent calls,
-these two signs may belong to a different call.
+A fault can delay a reply until the caller has given up on it. The reply is then delivered when the caller sends the
+next request on that connection, cancels the request, or closes the connection.
+
+Two weaker signs also count as giving up: the caller repeats the request on another connection, or the caller answers a
+request that was sent to it. If the caller makes concurrent calls, these two signs may belong to a different call.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ _IN_PARTS = "the message came in parts, and its start had passed before it had a
 
 
 class Wire(Protocol):
-    """The connection that a tap is on."""
+    """The interface through which a tap acts on its connection."""
 
     def send(self, side: Side, data: bytes) -> None:
         """Add bytes to one direction."""
@@ -73,7 +74,7 @@ class Wire(Protocol):
 
 
 class Holder(Protocol):
-    """The interface that holds requests to put them in order (gate.py)."""
+    """The interface of an object that holds requests back and releases them in a chosen order (gate.py)."""
 
     def arrive(self, tap: Tap, pieces: list[Piece]) -> None:
         """Record newly arrived pieces before they are forwarded."""
@@ -89,14 +90,14 @@ class Holder(Protocol):
 class Trap:
     """A fault that fires at the nth exchange that matches `at`, on links given as (caller, server).
 
-    hit:       resolves to {"label", "source", "target", "error"} when the trap fires
-    release:   ends the trap's effect on the connection
-    polls:     if given, repeats of a poll do not count
+    hit:       a future that resolves to {"label", "source", "target", "error"} when the trap fires
+    release:   a function that ends the trap's effect on the connection
+    polls:     a detector of repeated polls. If given, such polls do not count towards `nth`
     after:     another trap. Exchanges count only after that trap has fired
     before:    whether to fire at the request, before the server has acted
     is_silent: whether the connection that was hit is still open and gets no reply
     gave_up:   for a late reply, whether the caller gave up on it within late_s
-    struck:    the number and the side of the exchange that was hit
+    struck:    (exchange number, "request" or "reply") of the message that was hit
     """
 
     kind: str
@@ -478,11 +479,11 @@ class Tap:
 
 
 class _LateReply:
-    """A reply that is held until the caller reuses the connection, cancels, or closes it, but at most for late_s.
+    """A reply that is held back for at most `late_s`, until the caller reuses or closes the connection, or cancels.
 
-    The caller also counts as having given up if it repeats the request on another connection, or replies to a request
-    that it has received itself. In those cases the reply stays held, because it does the most harm just after the next
-    request on its connection.
+    The caller also counts as having given up if it repeats the request on another connection, or answers a request
+    that was sent to it. In these two cases the reply is not released yet. A late reply does the most harm if it arrives
+    just after the next request on the same connection.
     """
 
     def __init__(self, taps: Taps, trap: Trap, link: Pair, reply: Piece, let_go: Callable[[], None]) -> None:

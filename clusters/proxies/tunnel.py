@@ -1,4 +1,4 @@
-"""Carries TCP connections as messages, so that a test reaches containers to which its machine has no route."""
+"""Tunnels TCP connections through messages, so that a test can reach containers without a network route to them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The code that goes to a machine, and the script that receives it there."""
+"""The code that is sent to a remote machine, and the script that receives it there."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The harness' end of the pipe to one machine. It renews the lease, and fetches logs, exits and stalls."""
+"""The harness' connection to one machine. It renews the lease, and fetches logs and reports of exits and stalls."""
 
 from __future__ import annotations
 

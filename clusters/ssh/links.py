@@ -1,4 +1,4 @@
-"""The links between machines. Each machine has a traffic shaper, and one shaper injects each fault on a link."""
+"""The links between machines. Each machine runs a packet shaper, and each fault is injected by one of the shapers."""
 
 from __future__ import annotations
 

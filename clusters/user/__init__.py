@@ -1,1 +1,1 @@
-"""Clusters of a system that a user's class describes."""
+"""Clusters that run a user's own system. The user describes that system in a class."""

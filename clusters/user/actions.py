@@ -1,4 +1,4 @@
-"""The maintenance actions that a system's class names."""
+"""Finds the methods that a system's class lists as maintenance actions."""
 
 from __future__ import annotations
 

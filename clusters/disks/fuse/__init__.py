@@ -1,1 +1,1 @@
-"""The kernel's side of a disk: mounts it, and answers the requests of FUSE."""
+"""The interface between a disk and the kernel. It mounts the disk, and answers FUSE requests."""

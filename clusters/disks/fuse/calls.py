@@ -1,4 +1,4 @@
-"""Names each request that changes a disk by its operation and a file name pattern, such as `rename dump.tmp`."""
+"""Labels each request that changes a disk. A label has an operation and a file name pattern: `rename dump.tmp`."""
 
 from __future__ import annotations
 

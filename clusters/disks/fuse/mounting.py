@@ -38,7 +38,7 @@ class Way(Protocol):
 
 
 class Direct:
-    """The backend that calls mount(2): in private namespaces, or visibly for all processes, which needs root."""
+    """The backend that calls mount(2). It mounts either in private namespaces, or (as root) for all processes."""
 
     def __init__(self, *, private: bool) -> None:
         self.is_private = private

@@ -54,7 +54,7 @@ class Server:
     """The FUSE server of one file tree. Its public methods may be called from any thread.
 
     bug:     the traceback of an internal error that has ended the disk
-    watched: the injected damage for which the server records whether a program accesses it
+    watched: the damaged part of a file. The server records whether a program reads or writes that part
     lacked:  the unsupported features that programs have asked for
     is_used: whether a program has read or changed the files since they were mounted
     hears_syncs: whether sync() and syncfs() are passed on to this disk (syncs.py)

@@ -1,1 +1,1 @@
-"""A network, a name and a process tree for each node, in Linux namespaces that need no root."""
+"""Gives each node its own network, hostname and process tree. Uses Linux namespaces, and does not need root."""

@@ -28,8 +28,9 @@ def stand_in(caller: str) -> str:
 def redirect(ports: Mapping[int, int], callers: Collection[str]) -> None:
     """Add the redirect rules to this thread's network namespace. Raises OSError.
 
-    ports:   {a server's port, or EVERY_PORT: its relay's port}. While no server listens, connections are refused
-    callers: the callers' real addresses, which the server sees instead of the relay's `stand_in` addresses
+    ports:   {server port or EVERY_PORT: relay port}. Connections are refused while the server is not listening
+    callers: the IP addresses of the callers. The relay connects from a substitute address (`stand_in`). The rules
+        translate that address back, so that the server sees the caller's address
     """
     changes = rules.change(nft.nft_table_msg, nft.NFT_MSG_NEWTABLE, 0, name=TABLE)
     for chain, (number, priority) in CHAINS.items():

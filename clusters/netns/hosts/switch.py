@@ -1,4 +1,4 @@
-"""The network of the hosts: a namespace for each node, joined with the clients' host by one bridge."""
+"""The virtual network between hosts. One bridge connects the namespaces of all nodes and of the clients."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Watches for Unix sockets between hosts. A socket in a directory that all hosts share bypasses the network.
 
-The kernel lists both ends of a connection in the caller's network namespace, one of them with the listener's path.
-Sampling always sees a long-lived connection, but sees a short one only by chance.
+The kernel lists both ends of a connection in the caller's network namespace. One end shows the path of the listening
+socket. This module samples that list, so it always sees a long-lived connection, but may miss a short one.
 """
 
 from __future__ import annotations

@@ -16,9 +16,9 @@ ECHO = {IPPROTO_ICMP: (8, 0), IPPROTO_ICMPV6: (128, 129)}
 class Headers:
     """The parsed headers of a packet of `size` bytes.
 
-    payload:    the bytes of the system's data
-    flow:       the same for all packets in one direction of a TCP connection; empty for other protocols
-    is_control: the kernel's own messages, such as ICMP errors and neighbour discovery
+    payload:    the size of the payload, in bytes
+    flow:       a key that identifies one direction of a TCP connection; empty for other protocols
+    is_control: whether the packet is a control message of the kernel, such as an ICMP error or neighbour discovery
     """
 
     def __init__(self, data: bytes, size: int) -> None:

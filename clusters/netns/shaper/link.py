@@ -25,7 +25,8 @@ class Link:
 
     delay_s: the link's delay without any fault
     listens: returns whether the sender listens on a port
-    polled:  whether the harness keeps idle connections on this link. If so, ACKs without data are no evidence of a cut
+    polled:  whether the harness keeps idle connections on this link. If so, a blocked ACK without data does not count
+        as evidence that a cut had an effect
     faults:  {fault name: setting}. The setting is a CutKind for "cut", [extra_ms, jitter_ms] for "delay",
         [share, max_ms] for "delay-request", and an amount for "lose-reply" and the options of CanShape.shape
     counts:  {fault name: its counters since the fault last began}
@@ -109,11 +110,11 @@ class Link:
         return kind is not None
 
     def _withhold(self, packet: Packet, headers: Headers) -> None:
-        """Block a packet on a cut link. The last packets of each TCP connection are kept until the heal.
+        """Block a packet on a cut link. Keep the latest packets of each TCP connection until the link is healed.
 
-        All other packets are dropped, or refused if the cut is of that kind. TCP doubles its retransmission timeout
-        after each loss. Without the kept packets, a connection could stay silent after the heal for as long as the cut
-        lasted.
+        All other packets are dropped or refused, depending on the kind of cut. TCP doubles its retransmission timeout
+        after each loss. So if no packets were kept, a connection could stay silent after the heal for as long as the
+        cut had lasted.
         """
         if headers.says_something or not self._polled:
             self.counts["cut"]["held_bytes"] += packet.size

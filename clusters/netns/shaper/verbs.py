@@ -1,4 +1,4 @@
-"""The requests that the shaper answers (machine/pipe.py)."""
+"""The shaper's request handlers. Requests arrive through machine/pipe.py."""
 
 from __future__ import annotations
 

@@ -32,10 +32,10 @@ MOST_HELD = 40
 class Checks:
     """All checks of one node. The node calls them at each step, and `watching` collects the violations.
 
-    log_checks.py: what the node says about its log
-    duties.py:     what the node must do by itself
-    handling.py:   what a message may change, and what it promises
-    probes.py:     the node's reads, votes and elections
+    log_checks.py: checks that the node describes its log correctly
+    duties.py:     checks the actions that the node must take without being asked
+    handling.py:   checks the state changes and the promises in each message
+    probes.py:     checks the node's reads, votes and elections
     """
 
     def __init__(self, node: Watched, watching: Watching, knobs: Knobs) -> None:

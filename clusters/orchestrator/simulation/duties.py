@@ -41,7 +41,7 @@ class _Follower:
     sent_ns:      when the last message was sent
     fed_ns:       when entries or a snapshot were last sent
     answered_ns:  when the last answer arrived
-    since_ns:     the time since which the follower has answered without a gap of one second
+    since_ns:     the start of the current period in which the follower's answers were at most one second apart
     acknowledged: the last entry that the follower has acknowledged
     sent:         the last entry sent to the follower; reset to 0 when the follower refuses entries
     unanswered:   the number of messages with entries that were sent since the last answer
@@ -61,7 +61,7 @@ class _Follower:
 
 
 class Duties:
-    """Checks that one node acts in time. An object lasts from one start of the node to the next.
+    """Checks that one node acts in time. Each start of the node creates a new instance.
 
     election_ms: the range of the node's election timeouts
     """

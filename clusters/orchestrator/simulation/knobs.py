@@ -63,8 +63,8 @@ class Knobs:
     max_inflight:    how many messages with entries a follower may leave unanswered
     tick_ms:         how often the leader tells the state machine that time has passed
     shell:           whether the replicas use the real asyncio code and the real log instead of simulated ones
-    shares_silence:  whether leaders write to the log that workers are silent. It is off for a run that was saved
-                     without this setting, so that the run replays exactly
+    shares_silence:  whether leaders record in the log that a worker has stopped sending heartbeats. It is off for runs
+                     that were saved without this setting, so that they replay exactly
     """
 
     max_batch: int = 64

@@ -17,7 +17,7 @@ Hint = tuple[int, int]
 
 
 class Claims:
-    """Checks what one node claims about its log. An object lasts from one start of the node to the next."""
+    """Checks what one node claims about its log. Each start of the node creates a new instance."""
 
     def __init__(self, node: Watched, watching: Watching) -> None:
         self._node = node

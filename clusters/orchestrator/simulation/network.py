@@ -81,8 +81,7 @@ class Link:
 
 
 class Network:
-    """Carries messages between sites. Only the link's own random numbers decide whether and when a message
-    arrives."""
+    """Carries messages between sites. Each link uses its own random numbers to decide on loss and delay."""
 
     def __init__(self, loop: VirtualLoop, seed: int, knobs: Knobs, cross_cloud_ms: float) -> None:
         self._loop = loop
@@ -100,10 +99,10 @@ class Network:
         return link
 
     def send(self, src: str, dst: str, size_bytes: int, kind: str, deliver: Deliver, *args: Any) -> None:
-        """Call deliver(*args) when the message arrives, if it does. Messages on one link arrive in order,
-        unless a fault reorders them.
+        """Send a message, and call deliver(*args) if and when it arrives.
 
-        kind: the message's type, for faults that hold back some types only
+        Messages on one link arrive in order, unless a fault reorders them.
+        kind: the message's type, for faults that hold back only some types
         """
         link = self._links.get((src, dst)) or self.link(src, dst)
         now_ns = self._loop.now_ns

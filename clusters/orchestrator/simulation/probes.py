@@ -23,12 +23,12 @@ ALONE_SLACK_NS = 250 * MS
 class Probes:
     """Checks one node's reads, votes and elections.
 
-    The checks send their own reads: right after an election, and while the node still leads although another node has
-    been elected. Each read causes a round of heartbeats, so a run with these checks takes different steps than the
-    same run without them.
+    The checks send their own reads in two situations: right after an election, and while the node still acts as leader
+    although another node has been elected. Each read causes a round of heartbeats, so enabling these checks changes
+    the steps of a run.
 
     election_ms: the range of the node's election timeouts
-    has_read:    checks a read (Checks.has_read)
+    has_read:    a callback that checks the result of a read (Checks.has_read)
     """
 
     def __init__(
@@ -106,10 +106,10 @@ class Probes:
         self._content_ns = max(self._content_ns or 0, given_ns)
 
     def refuses(self, term: int, candidate: str) -> None:
-        """Check that the node had a reason for the vote refusal that it is sending.
+        """Check that the node has a valid reason to refuse a vote.
 
-        The refusal may be the reply to an older request. Even so, if the node had to grant a request from this
-        candidate, it must have voted by now.
+        The refusal may answer an older request. But if any request from this candidate had to be granted, the node
+        must have voted by now.
         """
         core = self._node.replica.node if self._node.replica is not None else None
         last = self._owes.get((candidate, term, self._node.boot))

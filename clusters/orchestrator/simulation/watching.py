@@ -1,4 +1,4 @@
-"""The interfaces through which checks see a simulated node and report."""
+"""The interfaces through which checks inspect a simulated node and report violations."""
 
 from __future__ import annotations
 

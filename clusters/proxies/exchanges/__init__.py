@@ -1,4 +1,7 @@
-"""Parsers that watch a connection and name its exchanges. Bytes change only when a fault injects a transient error."""
+"""Parsers that split a connection's traffic into named exchanges (a request and its reply).
+
+The bytes are changed only when a fault injects a transient error.
+"""
 
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, PassingError, Piece, Side

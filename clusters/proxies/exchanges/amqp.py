@@ -103,8 +103,8 @@ class _Confirms:
 class _FullQueue:
     """A transient error that imitates a full queue, which rejects new messages with a nack.
 
-    The caller and the server both number the publishes, so the message cannot simply be dropped. The server still gets
-    it, but addressed to a queue that does not exist.
+    The caller and the server both number the published messages, so the proxy cannot simply drop one. Instead, it
+    redirects the message to a queue that does not exist.
     """
 
     channel: int

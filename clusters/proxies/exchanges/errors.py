@@ -1,4 +1,4 @@
-"""Injects a transient error in the usual way: by replacing the messages of one exchange."""
+"""Injects a transient error by replacing the request or the reply of one exchange. Most protocols use this method."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ class Replace:
     """A transient error that replaces the reply. When used as `Exchange.refusal`, it also replaces the request.
 
     reply:   the bytes sent to the caller. If None, the caller gets the server's own reply to `request`
-    request: the bytes sent to the server instead of the refused request, such as a ROLLBACK. They must cause one reply.
+    request: the bytes sent to the server instead of the refused request, such as a ROLLBACK. The server must
+             answer them with exactly one reply.
              If None, nothing more is sent to the server, and `reply` must make the caller close the connection
     """
 

@@ -1,4 +1,4 @@
-"""An exchange is a request and its reply. A piece is a run of bytes that belongs to one exchange."""
+"""Defines exchanges and pieces. An exchange is a request and its reply. A piece is a part of one of these messages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ TEXT_BYTES = 16 * 1024
 
 
 class PassingError(Protocol):
-    """An error that a real server or gateway gives now and then, and after which a caller may try again."""
+    """A transient error, as a real server or gateway sometimes returns it. The caller may retry after such an error."""
 
     @property
     def name(self) -> str: ...
@@ -29,8 +29,8 @@ class PassingError(Protocol):
 class Exchange:
     """A request and its reply, or a message that the server pushed.
 
-    `name` and `outcome` are the same each time the application does the same thing, and hold no values.
-    `request` and `reply` may hold passwords: they are for matching, never for showing.
+    `name` and `outcome` contain no data values, so they are the same each time the application does the same thing.
+    `request` and `reply` may contain passwords. Use them only for matching, and never display them.
     """
 
     protocol: str

@@ -53,7 +53,7 @@ _TOPICS: dict[bytes, str] = {}
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """A field in one version of a message. kind: a primitive type, or "struct" if it has `fields`"""
+    """A field in one version of a message. `kind` is a primitive type, or "struct" if the field has nested `fields`."""
 
     name: str
     kind: str

@@ -1,4 +1,7 @@
-"""The client protocol of NATS, with JetStream's API. nats-py parses only what a server sends."""
+"""A parser for the client protocol of NATS, including the JetStream API.
+
+nats-py is not enough for this, because it parses only the messages from the server.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Nats(Parser):
     """A parser for NATS. The reply to a request is the first message sent to the request's reply subject.
 
     Messages for a consumer always count as pushed, even if the consumer pulls them. One pull can return any number of
-    messages, so it would depend on timing which of them counts as the reply.
+    messages. If one of them counted as the reply, the choice would depend on timing.
     """
 
     was_turns = True

@@ -1,4 +1,4 @@
-"""Finds the operation name of HTTP requests that do not have it in the path: AWS JSON APIs, GraphQL and JSON-RPC.
+"""Finds the operation name of an HTTP request if it is not in the path, as in AWS JSON APIs, GraphQL and JSON-RPC.
 
 A body is read only in HTTP/1.1, only up to 256 KB, and not after `Expect: 100-continue`. For a POST with a JSON body,
 the proxy holds back the headers until it has read the body. A chunked body is read only if the path contains `graphql`

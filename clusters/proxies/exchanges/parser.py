@@ -1,4 +1,4 @@
-"""The interface of all parsers, ours and users'. docs/protocols.md describes how to write one."""
+"""The interface of built-in and user-defined parsers. docs/protocols.md describes how to write a parser."""
 
 from __future__ import annotations
 

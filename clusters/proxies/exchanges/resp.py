@@ -1,6 +1,6 @@
-"""Redis' protocol, RESP2 and RESP3.
+"""A parser for the Redis protocols RESP2 and RESP3.
 
-The parsers of hiredis and redis-py build each value in memory and do not tell where it ends in the stream.
+It does not use hiredis or redis-py, because they build each value in memory and do not report where the value ends.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ _PING, _INVALID, _DISCARD = b"*1\r\n$4\r\nPING\r\n", b"*1\r\n$3\r\nGET\r\n", b"*
 class _Loading:
     """The LOADING error of a Redis server, injected for all commands that the caller has sent in one socket write.
 
-    Redis handles these commands together, so it refuses either all of them or none. Any commands that precede the
-    fault's target are PINGs or have only been queued, so it is enough to replace their replies.
+    Redis handles these commands together, so it refuses either all of them or none. The commands before the
+    targeted one can only be PINGs or queued commands. They have had no effect, so only their replies are replaced.
     """
 
     chunk: int
@@ -80,7 +80,7 @@ class _Loading:
 
 @dataclass(slots=True)
 class _Value:
-    """A summary of one value, however large or nested."""
+    """A short summary of one RESP value. The value itself may have any size and nesting depth."""
 
     kind: bytes = b""
     words: list[bytes] = field(default_factory=list)

@@ -1,4 +1,4 @@
-"""Names SQL statements by verb and table. Literals and comments never enter a name."""
+"""Names SQL statements by their verb and table. A name never contains literals or comments."""
 
 from __future__ import annotations
 

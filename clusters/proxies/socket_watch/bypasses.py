@@ -1,8 +1,8 @@
-"""Watches the nodes' sockets for traffic that bypasses the links, so that no network fault reaches it.
+"""Watches the nodes' sockets for traffic that bypasses the links. Network faults cannot affect such traffic.
 
-A survey finds the sockets on which nodes listen. Between surveys, samples find the connections to these sockets and
-their callers. A long-lived connection is always seen. A connection that lasts a millisecond is seen only by chance, so
-samples are more frequent while a link has a fault.
+An occasional full scan (a "survey") finds the sockets on which nodes listen. Between these scans, the module samples
+the connections to those sockets, and identifies their callers. It always sees a long-lived connection, but may miss one
+that lasts a millisecond. So it samples more often while a link has a fault.
 """
 
 from __future__ import annotations

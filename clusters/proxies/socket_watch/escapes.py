@@ -1,4 +1,4 @@
-"""The traffic of containers that no relay carries: calls that leave the stack, UDP, IPv6 and Unix sockets."""
+"""Detects container traffic that bypasses the relays: calls to external servers, UDP, IPv6 and Unix sockets."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ UNWATCHED = "this kernel did not report all connections of {}, so calls that lea
 
 
 class Escapes:
-    """The container traffic seen so far that no relay carries.
+    """Records the container traffic that bypasses the relays.
 
-    owners:    {address: its container}
-    strangers: (node, address) of each TCP call to a server outside the stack
-    said:      a sentence for each other kind of such traffic
+    owners:    {address: the container that has this address}
+    strangers: (node, address) for each TCP call to a server outside the Compose stack
+    said:      messages that describe the other traffic that bypasses the relays, such as UDP
     """
 
     def __init__(self, owners: Mapping[str, str], harmless: Harmless) -> None:

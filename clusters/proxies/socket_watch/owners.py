@@ -1,7 +1,7 @@
-"""Finds out which node holds a socket.
+"""Finds out which node owns a socket. Works only on Linux, and does not need root.
 
-On loopback every caller has the source address 127.0.0.1, and many systems know each node by one address for
-all callers. So neither address tells who is calling, but the socket's inode does. Linux only; needs no root.
+On the loopback interface, every caller has the source address 127.0.0.1. In many systems, all callers of a node also
+use the same destination address. So the addresses do not identify the caller, but the socket's inode does.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 class Owners:
-    """The owners of sockets. members: returns {pid: node} of all processes of the nodes."""
+    """Finds the node that owns a socket. The function `members` returns {pid: node} for all processes of the nodes."""
 
     def __init__(self, members: Callable[[], Mapping[int, str]]) -> None:
         self._members = members

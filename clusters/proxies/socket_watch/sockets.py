@@ -27,7 +27,7 @@ _NOWHERE = ("0.0.0.0", 0)
 
 
 class Inet(NamedTuple):
-    """A TCP or UDP socket. inode: 0 if no process holds it."""
+    """A TCP or UDP socket. `inode` is 0 if no process has the socket open."""
 
     inode: int
     local: Address

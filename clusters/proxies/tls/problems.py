@@ -1,4 +1,4 @@
-"""Why a link cannot be decrypted: one line for each cause, with the remedy."""
+"""Error messages that explain why a link cannot be decrypted. Each message is one line, and includes the remedy."""
 
 from __future__ import annotations
 

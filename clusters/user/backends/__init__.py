@@ -1,1 +1,1 @@
-"""The five places where the nodes of a user's system can run."""
+"""The five backends that can run the nodes of a user's system."""

@@ -66,10 +66,10 @@ class _Project:
 
 
 class ComposeCluster(HasNetwork, Described, HasDisks):
-    """The containers of a user's Compose file. nemesis/nemesis.py defines the verbs and facts.
+    """A cluster that runs a user's Compose file. nemesis/nemesis.py describes the methods and their results.
 
     Clients run on this machine and are never cut off.
-    disks: whether the nodes' volumes are on disks that can lose power (disks/), for the faults that need it
+    disks: whether the nodes' volumes are on disks that can lose power (disks/). Some faults need this
     """
 
     name = "compose"

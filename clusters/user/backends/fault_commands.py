@@ -93,8 +93,8 @@ class Act:
     async def undo(self) -> None:
         """Run the `undo` command if the fault may be active. Raises ClusterError unless the fault is known to be over.
 
-        A failing `proof` command alone does not show that, because many tools also exit with 1 when they cannot
-        connect.
+        A failing `proof` command alone does not show that the fault is over, because many tools also exit with 1 when
+        they cannot connect.
         """
         deadline_s = time.monotonic() + EFFECT_TIMEOUT_S
         while self.is_open:
