@@ -18,7 +18,7 @@ ANSWERS_WITHIN_S = 120.0
 def command(files: Sequence[Path], arguments: Sequence[str]) -> list[str]:
     """Return the `docker compose` command line for these files. Raises ClusterError if `docker` is not installed."""
     if shutil.which("docker") is None:
-        raise ClusterError("the command docker is missing: install Docker with Compose v2")
+        raise ClusterError("the `docker` command is missing: install Docker with Compose v2")
     return ["docker", "compose", *(word for file in files for word in ("-f", str(file))), *arguments]
 
 

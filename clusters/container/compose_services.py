@@ -168,7 +168,10 @@ def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
         login = replace(compose_stores.login_of(it, kind), **of_login)
         return replace(service, login=login, ports=(login.port,))
     if of_login.keys() - {"port"}:
-        raise ClusterError(f"services.{it.name} has credentials, so give it a kind: {', '.join(SIGNS)}")
+        raise ClusterError(
+            f"services.{it.name} has credentials, but only data stores use them;"
+            f" give it a kind, one of: {', '.join(SIGNS)}"
+        )
     # A published port need not be open: development files publish one for a debugger.
     return replace(service, ports=(of_login["port"],) if of_login else () if kind == "worker" else None)
 
@@ -192,7 +195,7 @@ def _kind(it: Settings) -> str:
 
 def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
     if not isinstance(said, Mapping):
-        raise ClusterError('services must be a table of kinds by name, such as {"jobs": "worker"}')
+        raise ClusterError('services must map service names to kinds, such as {"jobs": "worker"}')
     found = {name: it if isinstance(it, Mapping) else {"kind": it} for name, it in said.items()}
     for name, corrected in found.items():
         if name not in users["services"]:
@@ -205,7 +208,9 @@ def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
             if key != "kind" and key not in _OF_A_LOGIN:
                 raise ClusterError(f"services.{name} has {key!r}; expected kind, {', '.join(_OF_A_LOGIN)}")
             if key != "kind" and type(value) is not _OF_A_LOGIN[key]:
-                raise ClusterError(f"services.{name}.{key} must be a {'number' if key == 'port' else 'text'}")
+                raise ClusterError(
+                    f"services.{name}.{key} must be a {'number' if key == 'port' else 'string'}"
+                )
     return found
 
 

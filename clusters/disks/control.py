@@ -60,7 +60,7 @@ async def wait_for(directory: Path, do: str, **arguments: Any) -> Any:
 
 def _result(directory: Path, do: str, line: str) -> Any:
     if not line:
-        raise ClusterError(f"the disk of {directory} ended during `{do}`")
+        raise ClusterError(f"the process that serves the disk of {directory} exited during `{do}`")
     said = json.loads(line)
     if "error" in said:
         raise ClusterError(f"{directory}: {said['error']}")

@@ -242,7 +242,10 @@ class Disk:
         deadline_s = time.monotonic() + SIGNAL_OBEYED_S
         while left := [pid for pid in stopped if process_state(pid) not in ENDED]:
             if time.monotonic() > deadline_s:
-                raise ClusterError(f"process {left[0]} has survived the power failure; run it as this user")
+                raise ClusterError(
+                    f"process {left[0]} could not be killed for the power failure;"
+                    " run the program as the same user as Crosswind"
+                )
             time.sleep(POLL_S)
         for program in programs:
             program.wait()

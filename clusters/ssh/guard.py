@@ -71,7 +71,7 @@ def main(token: str, folder: str, path: str, connection: str) -> None:
         stack.callback(agent.kill)
         if (code := agent.wait()) == -signal.SIGALRM:
             raise ClusterError(
-                "it has not heard from the harness in time, and has ended all faults and nodes"
+                "the machine got no heartbeat from the harness in time, so it has ended all faults and nodes"
             )
         if code < 0:
             raise ClusterError(f"signal {-code} has ended its agent")

@@ -23,7 +23,8 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
     system = Description.of(system)
     if not system.has_actions:
         raise ClusterError(
-            f"maintenance is not supported, since the class names no methods for it; name them as in {EXAMPLE}"
+            "maintenance is not supported, since the class lists no maintenance methods;"
+            f" list them as in {EXAMPLE}"
         )
     names = system.maintenance
     if isinstance(names, (set, frozenset)):
@@ -32,7 +33,7 @@ def actions_of(system: Any) -> dict[str, tuple[Callable[..., Any], list[str]]]:
     for name in names if isinstance(names, (tuple, list)) else [names]:
         if (method := system.method(name)) is None:
             raise ClusterError(
-                f"maintenance has {name!r:.60}; expected names of its methods, as in {EXAMPLE}"
+                f"maintenance has {name!r:.60}; expected the name of a method of the class, as in {EXAMPLE}"
             )
         takes = [
             one.name

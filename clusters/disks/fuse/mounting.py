@@ -112,7 +112,9 @@ def find_way(directory: Path, *, private: bool) -> Way:
     if not refused:
         return Direct(private=private)
     if is_root:
-        raise ClusterError(f"root may not mount here ({refused}); a Docker container needs {IN_DOCKER}")
+        raise ClusterError(
+            f"mounting is not permitted, even for root ({refused}); a Docker container needs {IN_DOCKER}"
+        )
     try:
         return Helped()
     except ClusterError as error:

@@ -21,7 +21,7 @@ class Namespace:
         self._file = Path(end.namespace).open("rb", buffering=0)  # noqa: SIM115
         if end.container and end.container not in (Path(end.namespace).parents[1] / "cgroup").read_text():
             self.close()
-            raise ProcessLookupError("another process has the container's pid now")
+            raise ProcessLookupError("the container's pid now belongs to another process")
 
     def raw_socket(self, family: int, protocol: int) -> socket.socket:
         """Return a non-blocking raw socket, which stays in this namespace when the process enters another."""

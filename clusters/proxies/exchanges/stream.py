@@ -84,7 +84,7 @@ class Stream:
         yield from self.peek(1)
         self.is_within_message = True
         if self._begun_at == self._position:
-            raise RuntimeError("a parser began two messages without reading a byte")
+            raise RuntimeError("a parser began a new message without reading any byte of the previous one")
         self._begun_at, self.exchange = self._position, Exchange(protocol)
         return self.exchange
 

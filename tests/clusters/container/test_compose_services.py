@@ -130,7 +130,7 @@ def test_kinds_and_their_correction():
         ({"api": {"pasword": "x"}}, "expected kind, port"),
         ({"api": {"port": "80"}}, "must be a number"),
         ({"api": {"user": "me"}}, "give it a kind"),
-        (["api"], "must be a table"),
+        (["api"], "must map service names to kinds"),
     ],
 )
 def test_a_wrong_correction_is_refused(corrections, said):
