@@ -176,7 +176,7 @@ _LOST_NAMES = {old.partition(":")[0] if ":" in old else old.rpartition(".")[0] f
 
 
 class _Remembering(ModuleType):
-    """A module that finds the names that have left it."""
+    """A module that still provides its old names, by importing each one from its new location."""
 
     def __getattr__(self, name: str) -> object:
         home = self.__name__.removeprefix("crosswind.")
@@ -204,7 +204,7 @@ class _KeepsNames(SourceFileLoader):
 
 
 class _Alias:
-    """A loader that gives another module."""
+    """An import loader that makes one module name an alias of another module."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -226,7 +226,10 @@ class _Alias:
 
 
 class _WithoutPrefix(ModuleType):
-    """A package by its name without `crosswind.`. Its path is empty, so that no file is loaded twice."""
+    """An alias that lets a package such as `crosswind.checkers` be imported as `checkers`.
+
+    The alias has an empty `__path__`, so that Python does not load the package's files a second time.
+    """
 
     def __getattr__(self, name: str) -> Any:
         return getattr(import_module(f"crosswind.{self.__name__}"), name)

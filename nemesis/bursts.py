@@ -1,8 +1,7 @@
 """Draws when faults happen: in short bursts with pauses between them.
 
-Short bursts found bugs four to five times sooner than long, regular ones. Some bursts are shorter and some
-longer than the election timeout (300-600 ms), since faults just before, at and after it have different
-effects.
+Short bursts found bugs four to five times sooner than long, regular ones. The lengths of the bursts vary around the
+election timeout (300-600 ms). A fault has different effects if it ends before, at or after that timeout.
 """
 
 from __future__ import annotations

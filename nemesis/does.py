@@ -31,9 +31,9 @@ class Does:
     deposes:    if the fault hits the leader, it lasts long enough for another node to become leader
     begins_with_leader: the fault's `plan` method respects Setting.fail_over
     at_points:  the fault happens at a disk call during `inject`, and is over when `inject` returns
-    also_alone: the fault is also useful on a user's system with a single node, regardless of `min_nodes`
+    also_alone: the fault may run on a user's system that has a single node, even if `min_nodes` is higher
     opt_in:     few systems promise to survive the fault, so a hunt uses it only with --include
-    mixes:      the fault only combines other faults, which a hunt already does
+    mixes:      the fault is only a mix of other faults. A hunt does not choose it, since a hunt mixes faults itself
     counts_as:  the name under which the fault appears in a hunt's findings
     hunt_weight: how strongly a hunt prefers the fault. Faults that cause recovery or failover have the highest weight,
         since that code runs least in everyday use

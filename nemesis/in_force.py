@@ -19,7 +19,7 @@ class InForce:
     silenced: the processes that a fault has paused or ended. A paused process that is then killed counts as ended
     cut:      the directed links that are cut. A link is listed once for each fault that cuts it
     injected: {step number: what the nemesis needs to heal the step}
-    learned:  the state that nemeses keep between steps, keyed by a class
+    learned:  the state that nemeses keep between steps, in a dict whose keys are classes
     spans:    the time spans in which nodes provably could not serve, measured with the run's clock `now_ns`.
         Each span has the keys step, nodes, state, from_ns and until_ns
     """
@@ -53,9 +53,9 @@ class InForce:
     def begin_span(self, step: int, nodes: Sequence[str], state: str, from_ns: int | None = None) -> None:
         """Record the start of a time span in which these nodes provably cannot serve clients, because of a step.
 
-        If an operation succeeds at one of the nodes during the span, the run is vacuous. So the span must end before a
-        node can run again, and the injector ends it when the heal begins. `silence` and `hear` cannot mark the span,
-        since `silence` is called too early and `hear` too late.
+        If an operation succeeds at one of these nodes during the span, the verdict of the run is "vacuous". So the span
+        must end before any of the nodes can run again. The injector ends the span when the heal begins.
+        The methods `silence` and `hear` cannot mark the span: `silence` is called too early, and `hear` too late.
 
         state: the state of the nodes, such as "dead"
         """

@@ -44,8 +44,10 @@ FURTHER_CUTS = ("refuse", "split", "cut-clients")
 class Evidence:
     """Proof that a fault took effect, or that it has ended.
 
-    nodes: the affected nodes. facts: the proof as JSON values. summary: the proof in one line.
-    is_last: whether no more faults may follow, because a node has not come back
+    nodes:   the affected nodes
+    facts:   the proof as JSON values
+    summary: the proof in one line
+    is_last: whether this must be the last fault of the run, because a node has not come back
     """
 
     took_effect: bool
@@ -90,7 +92,7 @@ class Step:
     target:  the nemesis' name for the affected nodes or links, such as "isolate-leader". The actual nodes are chosen
         when the fault is injected
     options: all other random choices as JSON values, so that a replay injects exactly the same fault
-    when:    a cluster state (states.py) to wait for after `at_s`; "" to wait for nothing
+    when:    a cluster state (states.py) that the step waits for after `at_s`; "" if the step does not wait
     aim:     the role or the node that the target is chosen from; "" for all nodes
     links:   the directed links to affect, if a scripted test names them instead of a target; empty in schedules
     follows: the relation to the first fault, if this is the second fault of a pair
@@ -200,10 +202,11 @@ class CanLosePower(CanKill, Protocol):
     async def cut_power(self, nodes: Sequence[str], torn: int | Literal["zeros"] | None) -> Facts:
         """End all processes of these nodes at the same instant, and discard the data that they have not synced.
 
-        torn: a seed that draws which part of that data reached the disk anyway;
-            "zeros": the names and lengths of files reached the disk, but their new bytes did not
+        torn: a seed for the random choice of the unsynced data that survives anyway. With the value "zeros", the names
+            and lengths of files survive, but their new bytes do not
         Facts: {node: {"pid": int, "gone": bool, "lost_bytes": int, "lost_files": int, "lost_entries": int}}.
-        The last two count files with lost bytes, and directory entries that were made, changed or removed.
+        "lost_files" counts the files that lost bytes. "lost_entries" counts the directory entries whose creation,
+        change or removal was lost.
         """
 
 
@@ -245,7 +248,7 @@ class CanReset(Cluster, Protocol):
 class CanLoseReplies(Cluster, Protocol):
     """A cluster that can lose replies. A link is (caller, server), and the caller may be CLIENT.
 
-    Facts since `lose_replies`: {"a->b": {"lost_replies": int}}.
+    Returned facts, counted since the call of `lose_replies`: {"a->b": {"lost_replies": int}}.
     """
 
     async def lose_replies(self, links: Sequence[Link], share: float) -> Facts:
@@ -261,7 +264,7 @@ class CanLoseReplies(Cluster, Protocol):
 class CanClose(Cluster, Protocol):
     """A cluster that can close connections. A link is (caller, server), and the caller may be CLIENT.
 
-    Facts since `close_connections`: {"a->b": {"closed_connections": int}}.
+    Returned facts, counted since the call of `close_connections`: {"a->b": {"closed_connections": int}}.
     """
 
     async def close_connections(self, links: Sequence[Link], share: float) -> Facts:
@@ -277,7 +280,7 @@ class CanClose(Cluster, Protocol):
 class CanDelayRequests(Cluster, Protocol):
     """A cluster that can delay single requests. A link is (caller, server), and the caller may be CLIENT.
 
-    Facts since `delay_requests`: {"a->b": {"delayed_requests": int}}.
+    Returned facts, counted since the call of `delay_requests`: {"a->b": {"delayed_requests": int}}.
     """
 
     async def delay_requests(self, links: Sequence[Link], share: float, max_ms: float) -> Facts:
@@ -377,7 +380,8 @@ class CanRot(CanKill, Protocol):
 class CanCrashAtPoints(CanLosePower, CanHarmFiles, CanPause, Protocol):
     """A cluster that can hold nodes at crash points.
 
-    A point is a disk call and a kind of file. When a node reaches an armed point, all its disk calls block.
+    A crash point is a type of disk call on one kind of file. When a node reaches a crash point that is armed, all disk
+    calls of that node block.
     """
 
     @property
@@ -463,7 +467,7 @@ class CanJump(CanSkew, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """The numbers an option may hold, both ends included."""
+    """The range of numbers that an option accepts, including both limits."""
 
     low: float
     high: float
@@ -569,8 +573,8 @@ class IgnoresOptions(Protocol):
 class Adaptive(Protocol):
     """A nemesis that decides the details of its steps during the run, depending on what the system does.
 
-    Each of its faults waits until the system serves, and takes turns with all other faults of processes. The saved
-    schedule records the faults as they happened.
+    Each of its faults waits until the system serves clients, and never overlaps with another fault that affects
+    processes. The saved schedule records the faults as they happened.
     """
 
     async def begin(self, cluster: Any, tried: Sequence[Mapping[str, Any]]) -> None:

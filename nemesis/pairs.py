@@ -1,8 +1,10 @@
-"""Pairs of faults: the second begins while the first lasts, or in the recovery from it.
+"""Pairs of faults: the second fault begins while the first is active, or while the system recovers from the first.
 
 Most failures of distributed systems need two or three events in a certain order (Yuan et al., Simple Testing Can
-Prevent Most Critical Failures, 2014). Which pairs exist follows from what the faults declare (does.py), so new faults
-and user-defined ones join in.
+Prevent Most Critical Failures, 2014).
+
+The possible pairs are derived from the declared effects of each fault (does.py).
+So new faults and user-defined faults are paired automatically.
 """
 
 from __future__ import annotations

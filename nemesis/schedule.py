@@ -1,4 +1,4 @@
-"""Schedules: the steps of a run's nemeses as data, drawn from a seed, saved and read back."""
+"""Generates, saves and loads schedules. A schedule is the list of a run's fault steps, generated from a seed."""
 
 from __future__ import annotations
 

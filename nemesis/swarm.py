@@ -1,8 +1,8 @@
 """Injects a random subset of all faults at random rates, chosen by the seed, and often packet noise as well.
 
-Some faults prevent others from having an effect. Many runs with a few kinds of faults each therefore find
-bugs that runs with all kinds never would (Groce et al., Swarm Testing, 2012). The steps are those of the
-other nemeses.
+Some faults prevent others from having an effect. So each run uses only a few kinds of fault. Many such runs
+find bugs that a run with all kinds would never find (Groce et al., Swarm Testing, 2012).
+The swarm has no steps of its own. It uses the steps of the other nemeses.
 """
 
 from __future__ import annotations

@@ -19,8 +19,9 @@ ANY_SILENCE: tuple[Silence, ...] = ("paused", "down")
 
 @dataclass(frozen=True, slots=True)
 class Chosen:
-    """The nodes that a target selects, in the cluster's order. note: a remark on the choice, for the
-    evidence."""
+    """The nodes that a target selects, in the cluster's order.
+
+    note: a remark about the choice, which is added to the evidence"""
 
     nodes: tuple[str, ...]
     note: str = ""

@@ -40,7 +40,8 @@ class Entry:
     """The coverage of one case, or of a group of cases that share a name.
 
     unit:   what is counted, in the plural, such as "faults", "crash states" or "workloads"
-    size:   the number of cases. tried: how many of them were tried
+    size:   the number of cases
+    tried:  how many of the cases were tried
     reason: why the other cases were not tried
     """
 
@@ -71,7 +72,7 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Count:
-    """The numbers of cases in one unit, where known = tried + equivalent + missed."""
+    """The case counts for one unit, such as "faults". They satisfy known = tried + equivalent + missed."""
 
     unit: str
     known: int

@@ -25,8 +25,8 @@ class Loss:
     """The time span in which data was lost.
 
     since:      what happened to the data at the start of the span: "last seen" or "written"
-    written_ns: when the write of the data began, if the data was read afterwards. The cause may lie before that read,
-        since a node with the only copy can still return the data long after the fault
+    written_ns: the time at which the write of the data began; set only if the data was read afterwards. The fault that
+        caused the loss may be earlier than that read, since a node with the only copy can keep returning the data
     """
 
     start_ns: int

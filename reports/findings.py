@@ -70,12 +70,14 @@ class Finding:
 
     number:       the position in the report, starting at 1
     rule:         a description of the violated rule
-    time_ns, at:  the anomaly's time as a number and as text; None and "" if it has no single time
+    time_ns:      the anomaly's time; None if it has no single time
+    at:           the same time as text, or ""
     nodes:        the nodes involved
     rows:         the anomaly's operations and events. The ones that its message mentions come first
     context:      a description of the leader and the active faults at that time, or of the faults during a data loss
     consequences: the later anomalies, from any checker, that this anomaly may have caused
-    name, holds:  for transactions, the anomaly's common name, and the strongest consistency model that still holds
+    name:         for transactions, the anomaly's common name
+    holds:        for transactions, the strongest consistency model that still holds
     loss:         for lost data, the time span in which it was lost
     crash:        the fault at a crash point that most plausibly caused the anomaly
     workload:     the workload that showed the anomaly, if the run has several

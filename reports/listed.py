@@ -1,4 +1,4 @@
-"""The operations that the report of a long run lists. The others stay in the history's file."""
+"""Selects the operations to list in the report of a long run. The other operations are only in the history file."""
 
 from __future__ import annotations
 

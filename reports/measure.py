@@ -46,7 +46,8 @@ class Measured:
     timed:  whether the operations have times, not only an order
     calls:  the client operations, in order of invocation. For a long run, only those that its report lists
     table:  the times and outcomes of all calls
-    starts_ns, took_ns: when each call began, and how long it took; -1 if it never completed
+    starts_ns: the time at which each call began
+    took_ns: the duration of each call; -1 if the call never completed
     outcomes: each call's outcome, as an index into OUTCOMES
     counts: the number of all calls by outcome; a call that never completed counts as info
     faults: the faults in order of injection, with the names that reports show, such as "kill:api"
@@ -229,8 +230,8 @@ def all_events(history: History) -> list[dict[str, Any]]:
 class Bin:
     """An interval of time, with figures about the operations that completed in it.
 
-    counts:      their number by type
-    percentiles: the 50th, 95th and 99th percentile of the latency of the ok ones, in ns; empty if there were none
+    counts:      the number of these operations for each type of outcome
+    percentiles: the p50, p95 and p99 latency of the successful operations, in ns; empty if none succeeded
     """
 
     start_ns: int

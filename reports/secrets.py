@@ -1,7 +1,7 @@
 """The one rule that hides passwords and tokens in pages and on the terminal.
 
-Text is hidden before it is cut or wrapped, since half a secret is no longer recognized: reports/words.py calls `hide`
-for every text that it shows or shortens. docs/ci.md states the rule for users.
+Secrets must be hidden before a text is truncated or wrapped, since a part of a secret cannot be recognized.
+So reports/words.py calls `hide` for every text that it shows or shortens. docs/ci.md states the rule for users.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Secrets:
 
     It hides whatever looks like a secret, and the secret values in the environment and in a system's class and roles.
 
-    values: the values that are hidden wherever they occur, in each spelling, the longest first
+    values: the secret values to hide wherever they occur, sorted longest first. Each spelling of a value is listed
     """
 
     def __init__(self, system: object = None) -> None:

@@ -21,8 +21,9 @@ _Event = dict[str, Any]
 class Span:
     """An interval from start_ns to end_ns in which a node or worker was in one state.
 
-    state: for a node: follower, candidate, leader, up or down. For a fault on a node: paused or touched. For a worker:
-           what the leader reported about it
+    state: a node's state is "follower", "candidate", "leader", "up" or "down".
+           The state of a fault on a node is "paused" or "touched".
+           A worker's state is the one that the leader reported for it
     term:  the node's term, if it has one
     """
 

@@ -1,4 +1,4 @@
-"""Commands and file copies on a node. They all go through one function of its cluster."""
+"""Runs commands and copies files on a node. Both use a single `execute` function that the node's cluster provides."""
 
 from __future__ import annotations
 

@@ -24,13 +24,13 @@ _OF_A_ROLE += ("versions", "can_downgrade", "upgrade_requires", "version_of", "b
 
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Description:
-    """The settings and methods of a system or a role, read from its class or object under the names of `System`.
+    """The settings and methods of a system or a role, read from its class or object. `System` declares their names.
 
     A field is None if the system does not define it. Reading never rejects a value: `Options` and `Layout` in
     clusters/user/ check them.
 
     source: the class or the object
-    parts:  {role: what starts its nodes}; empty unless the system is made of such roles
+    parts:  {role name: the object that starts the role's nodes}; empty if the system has no such roles
     """
 
     source: Any

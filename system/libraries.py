@@ -1,4 +1,4 @@
-"""Late imports of client libraries, for system files that have the same name as their library."""
+"""Imports a client library lazily, even if a system's file has the same name as the library."""
 
 from __future__ import annotations
 

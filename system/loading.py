@@ -28,7 +28,8 @@ class LoadError(ValueError):
 class Kind:
     """A kind of user-defined object, such as a system or a workload.
 
-    flag: the command-line option that selects the object. expected: a description of the objects that `fits` accepts
+    flag: the command-line option that selects the object
+    expected: a description of the objects that `fits` accepts
     """
 
     flag: str

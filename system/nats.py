@@ -4,7 +4,7 @@ Version 2.9.10, which Debian 12 has, loses updates without any fault (nats-serve
 
     pytest --system=nats --workload=register --nemesis=none           # fails
 
-Every version syncs its files only every two minutes, unless it is told to do so at each write (nats-server issue 7564):
+By default, all versions sync their files only every two minutes, not at each write (nats-server issue 7564):
 
     pytest --system=nats --workload=set --nemesis=power-off           # fails
     pytest --system=nats:Synced --workload=set --nemesis=power-off    # passes with version 2.14

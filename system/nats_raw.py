@@ -1,4 +1,4 @@
-"""A plain socket to NATS, for subclasses of `Nats.Client` that speak the protocol. New code calls nats-py."""
+"""A plain socket for subclasses of `Nats.Client` that use the NATS protocol directly. New code should use nats-py."""
 
 from __future__ import annotations
 

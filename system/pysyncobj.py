@@ -1,7 +1,7 @@
 """PySyncObj (https://github.com/bakwc/PySyncObj): Raft as a Python library, here in a small key-value
 service.
 
-As it comes it keeps its log in memory only, so acknowledged writes are lost once a majority was killed:
+By default, PySyncObj keeps its log only in memory. So acknowledged writes are lost if a majority of nodes is killed:
 
     pytest --system=pysyncobj --workload=append --nemesis=kill             # fails
     pytest --system=pysyncobj:Journaled --workload=append --nemesis=kill   # files for log and snapshot: usually passes

@@ -6,10 +6,10 @@
     pytest --system=redis --workload=lock --nemesis=none                        # two holders of one lock
     pytest --system=redis --workload=set --nemesis=power-off --nodes=1          # loses up to a second of writes
     pytest --system=redis:Synced --workload=set --nemesis=power-off --nodes=1   # passes
-    pytest --system=redis:LongLocks --workload=lock --nemesis=clock             # the same, when a clock jumps
+    pytest --system=redis:LongLocks --workload=lock --nemesis=clock             # two holders when a clock jumps
     pytest --system=redis:Cluster --workload=set --nemesis=partition            # loses acknowledged writes
 
-Redis promises no more. It "does not guarantee that acknowledged writes are retained during failures"
+Redis allows these failures. It "does not guarantee that acknowledged writes are retained during failures"
 (https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel), and WAIT "does not make Redis a strongly
 consistent store" (https://redis.io/docs/latest/commands/wait).
 """

@@ -1,4 +1,4 @@
-"""Detects typos in the attribute names of a user's class, and distinguishes them from the names of helpers."""
+"""Detects misspelled attribute names in a user's class, without mistaking the user's own helpers for typos."""
 
 from __future__ import annotations
 

@@ -4,8 +4,9 @@
     pytest --system=zookeeper:Plain --workload=register --nemesis=latency       # stale reads
 
 The second fails, as the documentation says (zookeeper.apache.org/doc/r3.8.0/zookeeperInternals.html, Consistency
-Guarantees): reads "can return potentially stale data". A write before each read prevents that. A `sync` before it
-(`zookeeper:Synced`) almost does: a replaced leader may still answer the `sync` for a moment (ZOOKEEPER-1675).
+Guarantees): reads "can return potentially stale data". A write before each read prevents stale reads.
+A `sync` before each read (`zookeeper:Synced`) prevents most of them, but not all: a leader that has just been replaced
+may still answer the `sync` (ZOOKEEPER-1675).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""ZooKeeper requests as bytes, for subclasses of `Zookeeper.Client` that encode their own. New code calls kazoo."""
+"""Support for subclasses of `Zookeeper.Client` that encode requests as bytes themselves. New code should use kazoo."""
 
 from __future__ import annotations
 

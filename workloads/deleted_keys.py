@@ -1,7 +1,7 @@
 """Keys that are written once, deleted some time later, and then only read.
 
 If a replica misses the delete of a busy key, the next write repairs it and hides the bug. So these keys are never
-written again. They are read throughout the run, not only at its end, since a replica may answer only while it leads.
+written again. They are read throughout the run, not only at its end, since some replicas answer only as leaders.
 """
 
 from __future__ import annotations

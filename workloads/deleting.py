@@ -1,7 +1,8 @@
 """The common part of the workloads that can delete.
 
-`register` occasionally deletes two out of every three keys. For one of those two keys, the delete is the last
-operation, and the key is read again after restarts and at the end. A delete counts as a write of None.
+The `register` workload uses deletes on two out of every three keys, and deletes them occasionally. One of those two
+keys is never written after its delete. That key is read again after restarts and at the end of the run.
+A delete counts as a write of None.
 
 `set` removes up to a sixth of the elements, both old and new ones, and each only once. A client removes only elements
 that it has added or read on its current connection, so that a replica never gets a remove before the add.
@@ -23,7 +24,8 @@ class Deleting(Workload):
     That check (harness/clients/deletes.py) uses spare keys or elements, which never appear in the history.
 
     delete_method: the client's method, and the name of its operation. It takes one key or element
-    deletes:       whether deletes are drawn. If not, a seed draws the same operations as before deletes were added
+    deletes:       whether the workload generates deletes. If not, a seed gives the same operations as in releases that
+                   had no deletes
     """
 
     delete_method: str

@@ -22,7 +22,7 @@ TAKEN = "another client holds the lock"
 class Locks(Workload):
     """A workload that acquires and releases one lock.
 
-    If `acquire` is drawn for the client that holds the lock, that client keeps it for a while longer.
+    If a client's next operation is `acquire` but it already holds the lock, it simply keeps the lock for longer.
     """
 
     name = "lock"

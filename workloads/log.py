@@ -1,15 +1,16 @@
 """Sends and polls on the partitions of a log, after Jepsen's Kafka workload.
 
-With `subscribe`, two of three clients are members of the group. Now and then a member is closed. Meanwhile another
-member waits for half a second between its poll and its commit, which shows whether stale members are fenced. A
-member that has aborted a transaction with records is closed too.
+If the client has a `subscribe` method, two out of three clients join the consumer group. From time to time, one member
+is closed while another member waits for half a second between its poll and its commit. This tests whether stale
+members are fenced. A member is also closed after it aborts a transaction in which it has polled records.
 
-After the faults, a marker record is sent to each partition. Three kinds of client poll until they have got the
-markers: one that is assigned all partitions from offset 0; a new member of the group, which shows whether the group
-has skipped records for good; and an assigned one at each node that serves.
+After the faults, a marker record is sent to each partition. Then these clients poll until they receive the markers:
+- a client that is assigned all partitions, starting at offset 0
+- a new member of the group, which shows whether the group has permanently skipped records
+- one client with assigned partitions at each node that serves clients
 
-An empty poll is recorded as failed. Only operations that send count as service during a fault, since a client may
-answer the others from its own memory.
+An empty poll is recorded as failed. Only operations that send a record prove that the system was available during a
+fault, since a client may answer other operations from its own memory.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ Records = dict[str, list[list[Any]]]
 
 @dataclass(slots=True)
 class _Consumer:
-    """One client's consumer: it is assigned its partitions, or is a member of the group."""
+    """The consumer of one client. It either has fixed partitions assigned, or is a member of the consumer group."""
 
     origin: Origin
     member: bool = False
@@ -64,8 +65,8 @@ class Logs(Workload):
     Operations: send, poll and txn, which are lists of ["send", partition, value] and ["poll"];
     assign {partition: offset}; subscribe {"group", "keys"}. checkers/classics/log.py describes the answers.
 
-    catch_up_s: how long a drain may get nothing new
-    competing_consumers: whether the members of the group get single records, and not whole partitions
+    catch_up_s: how long the final reads wait for a new record before they give up
+    competing_consumers: whether the group distributes individual records to its members, instead of whole partitions
     """
 
     name = "log"

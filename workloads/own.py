@@ -1,4 +1,4 @@
-"""Adapts a user's own workload: `draw` names a method of the client and its arguments."""
+"""Adapts a user-defined workload, whose `draw` method chooses a client method to call and its arguments."""
 
 from __future__ import annotations
 

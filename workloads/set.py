@@ -1,4 +1,4 @@
-"""A set that clients add elements to, remove some from, and read whole."""
+"""A workload on one set. Clients add elements, remove some of them, and read the whole set."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Sets(Deleting):
 
     Operations: add element; remove element; read null -> elements.
 
-    A replica may ignore the remove of an element that has not reached it. So a client removes only elements that it
+    A replica may ignore a `remove` if it has not yet received the `add`. So a client removes only elements that it
     has added or read on its present connection.
     """
 

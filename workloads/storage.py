@@ -30,8 +30,9 @@ class Objects(Workload):
 
     Operations: write [key, etag]; read [key, null] -> [key, etag or null]; cas [key, [expected etag or null, etag]].
 
-    The etag of a write is the one that its body must get. If an answer has another ETag, or a body does not hash to
-    its ETag, the operation completes with a value that no client wrote.
+    The `etag` of a write is the ETag that the store must compute for the written body. The store may answer with a
+    different ETag, or return a body whose hash does not match its ETag. In both cases, the operation is recorded with a
+    value that no client wrote.
     """
 
     name = "storage"

@@ -40,7 +40,7 @@ class Watches(Workload):
 
     Operations: publish element -> position; poll null, "catch-up" or "replay" -> batches of events.
 
-    catch_up_s: how long a subscription may be silent at the end while events are outstanding
+    catch_up_s: at the end of the run, how long to wait for a subscription to deliver the next missing event
     """
 
     name = "watch"

@@ -74,11 +74,11 @@ class Workload(Protocol):
 
     Each workload has a file in this package and a line in workloads.WORKLOADS. One object serves one run.
 
-    use, finds, proves: texts for docs/workloads.md: its purpose, the bugs it finds, and what a pass means
-    methods:  what a system's client must offer; a system with such a client can be tested with this workload
+    use, finds, proves: texts for docs/workloads.md: the workload's purpose, the bugs it finds, and what a pass means
+    methods:  the methods that a system's client must have for this workload
     optional: methods that are used only if the client has them
     answers:  the methods whose return value is used
-    declines: the errors of failed operations that are normal answers from a healthy node
+    declines: the errors with which a healthy node normally refuses an operation
     write:    an operation that changes data and is possible at any time; "" means any operation
     model:    the model against which its histories are checked (checkers.judging.JUDGES)
     model_options: options for that check
@@ -86,12 +86,14 @@ class Workload(Protocol):
     role:     the role of the nodes that handle its operations; "" means the system's usual nodes for clients
     beside:   if `role` is set, a second workload whose writes keep the usual nodes busy
     needs:    the capabilities (nemesis.nemesis.CAPABILITIES) that the cluster must support
-    threaded: whether it needs no event loop: `call` awaits only the client. The threads of blocking clients then
-              run it, one at a time between two awaits, which is several times as fast
+    threaded: whether the workload can run without an event loop, because `call` awaits only the client. If so, it runs
+              directly in the threads of blocking clients, which is several times faster. Only one thread at a time runs
+              the code between two awaits
     long_read_s: the extra time that a final read may currently take, compared with other operations
     long_drain_s: the extra time that a drain may currently take
-    local:    operations that a client may answer from its own memory, and that do not show that a node serves
-    has_keys, has_large_values: whether it uses the fields of a Shape, and `keys`
+    local:    operations that a client may answer from its own memory. They do not prove that a node is available
+    has_keys: whether the workload uses `keys` and Shape.first_key
+    has_large_values: whether the workload uses Shape.value_bytes
     """
 
     name: str

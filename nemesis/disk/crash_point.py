@@ -4,9 +4,9 @@ Frequent crashes could keep a system from doing work that it does only rarely. S
 tried, every fifth crash under load is followed by a quiet period of 5 to 40 s. In that period, nodes crash only at rare
 and new points.
 
-One fault in five hits a single node. In the other faults, all nodes of the same role get one second to reach the same
-point. After the crash, a bare majority restarts first, and includes the nodes that were at the point. The remaining
-nodes restart when that majority has served clients, or after a timeout.
+One fault in five hits a single node. The other faults wait up to one second for all nodes of the same role to reach the
+same crash point. After the crash, the smallest possible majority restarts first. It includes the nodes that reached the
+crash point. The remaining nodes restart when that majority has served clients, or after a timeout.
 """
 
 from __future__ import annotations

@@ -26,7 +26,10 @@ REFUSING = {"errors": "failed", "full": "was full"}
 
 
 class _HasDisks(CanHarmDisks, CanHarmFiles, Protocol):
-    """The two protocols for disk faults. A cluster implements one, and `target_needs` says which one a target needs."""
+    """The combination of the two protocols for disk faults.
+
+    A cluster implements only one of them. `target_needs` says which protocol each target requires.
+    """
 
 
 # Returns facts, complaints and the proof.

@@ -47,7 +47,8 @@ class CanDamage(CanRot, CanTellElections, KnowsDamage, Protocol):
 class Damage:
     """The state of one step that damages a node's files.
 
-    down: the other nodes that the step has taken down. begun: the nodes in `down` that the step has restarted
+    down:  the other nodes that the step has taken down
+    begun: the nodes in `down` that the step has restarted
     """
 
     node: str

@@ -1,7 +1,7 @@
 """Cuts the power of nodes: all processes end at the same instant, and everything that they have not synced to
 disk is lost.
 
-A plain `kill -9` loses nothing, since the kernel still writes what a process has written.
+A plain `kill -9` loses nothing, since the kernel still flushes the process's buffered writes to disk.
 """
 
 from __future__ import annotations

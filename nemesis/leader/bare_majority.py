@@ -29,7 +29,7 @@ class CanRestart(CanCut, CanKill, CanTellElections, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class _Down:
-    """The state of one step. left: the nodes that are down now"""
+    """The state of one step. `left` holds the nodes that are currently down."""
 
     evidence: Evidence
     left: tuple[str, ...]

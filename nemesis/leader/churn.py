@@ -38,7 +38,8 @@ class CanChurn(CanCut, CanTellElections, Protocol):
 class _Churn:
     """The state of one step.
 
-    cuts: {term: the links of that term's leader that are currently cut}. cut_off: the isolated leader of each term
+    cuts:    for each term, the links of its leader that are currently cut
+    cut_off: for each term, the leader that was isolated
     """
 
     following: asyncio.Task[None] | None = None

@@ -1,5 +1,7 @@
-"""Deposes a leader while clients write to it: isolates it until another node leads, then kills one of the
-two and restores the network."""
+"""Deposes a leader while clients write to it.
+
+The fault isolates the leader until another node is elected. Then it kills either the old leader or the new leader, and
+restores the network."""
 
 from __future__ import annotations
 
@@ -42,7 +44,11 @@ class CanDepose(CanCut, CanKill, CanTellElections, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class _Deposed:
-    """The state of one step. links: the links that are cut now. crashed: the node that is down now"""
+    """The state of one step.
+
+    links:   the links that are currently cut
+    crashed: the node that is currently down
+    """
 
     evidence: Evidence
     links: tuple[Link, ...] = ()

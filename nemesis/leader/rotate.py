@@ -1,7 +1,7 @@
-"""Lets one bare majority after another serve alone. Each is killed before the next one starts.
+"""Runs the cluster on a series of minimal majorities. Each majority is killed before the next one starts.
 
-Two majorities in a row share a single node, which has just been restarted. Only its files can tell the second majority
-what the first one has promised: entries, terms and votes.
+Two consecutive majorities have exactly one node in common, and that node has just been restarted. So the second
+majority can learn the entries, terms and votes of the first majority only from the files of that node.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Holds back the acknowledgements to a leader until another node is elected, and then delivers them.
 
-An acknowledgement proves only that its sender followed the leader when it was sent. A leader that counts the late
-acknowledgements as answers to newer requests serves stale reads.
+An acknowledgement proves only that its sender was a follower of this leader at the time of sending. If the leader
+mistakes the late acknowledgements for answers to newer requests, it serves stale reads.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Closes connections cleanly instead of delivering some requests and replies, as a killed server or load balancer does.
+"""Drops some requests and replies, and closes their connections cleanly, as a killed server or load balancer does.
 
 Some drivers conclude from the end of the stream that the connection was idle, and send their request again.
 """

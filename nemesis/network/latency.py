@@ -42,9 +42,9 @@ JITTER = 0.25  # at most this share of the added delay
 class _Delay:
     """The state of one step that delays links.
 
-    proof: what the evidence says once the delay is proven
-    blind: whether other faults prevented measuring any round trip at the beginning. Then the round trips at the end
-        must prove the delay
+    proof: the text for the evidence, used once the delay is proven
+    blind: whether no round trip could be measured when the delay began, because of other faults. In that case, the
+        round trips that are measured at the end of the step must prove the delay
     """
 
     links: tuple[Link, ...]

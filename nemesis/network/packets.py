@@ -1,4 +1,4 @@
-"""Disturbs packets: loss, duplicate, reorder, corrupt and rate.
+"""The packet faults: `loss`, `duplicate`, `reorder`, `corrupt` and `rate`.
 
 TCP sends lost and corrupted packets again, so to a node all of these look like delays, each with its own
 pattern. The evidence is the cluster's count of the packets that it changed.

@@ -73,7 +73,8 @@ LENGTHS: tuple[Length, ...] = ((2, SHORTEST_S, 1.0), (7, 1.0, 1.8), (2, 1.8, 2.8
 class _Cut:
     """The state of one partition.
 
-    links:    the links that are cut. may_be_quiet: the cut links that may have no traffic to hold back
+    links:    the links that are cut
+    may_be_quiet: the cut links that may have no traffic to hold back
     silenced: a function that lists the nodes that another fault has paused or ended at any time since the cut
     down:     like `silenced`, but without the nodes that were only paused
     """

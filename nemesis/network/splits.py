@@ -1,4 +1,4 @@
-"""Ways to split five nodes or more. Each function returns the links to cut, in both directions."""
+"""Ways to partition a cluster of five or more nodes. Each function returns the links to cut, in both directions."""
 
 from __future__ import annotations
 

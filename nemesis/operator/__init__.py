@@ -1,1 +1,1 @@
-"""What operators do to a running system."""
+"""Faults that imitate an operator's work on a running system, such as upgrades and membership changes."""

@@ -43,7 +43,8 @@ class CanMaintain(CanRunUserCode, Protocol):
 class Maintenance(BaseNemesis):
     """The nemesis that runs a system's maintenance actions. An inject starts one, and its heal waits for the result.
 
-    actions: the names of the actions to plan. restarting: those that take the argument `restart`
+    actions:    the names of the actions to plan
+    restarting: the names of the actions that take the argument `restart`
     """
 
     name = "maintenance"

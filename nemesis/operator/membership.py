@@ -1,6 +1,7 @@
 """Removes a node from the cluster and adds it again as a new member without data, as when a machine is replaced.
 
-During a partition, the side without that node is asked to remove it, while the node keeps running and is not told.
+During a partition, the request to remove the node goes to the side that does not contain the node. The node keeps
+running, and does not learn of the request.
 A majority may accept the removal. A minority must refuse it, since otherwise both sides could serve clients.
 """
 
@@ -49,7 +50,8 @@ class _CanSplit(CanChangeMembers, CanCut, Protocol):
 class _Apart:
     """The state of a membership change during a partition.
 
-    leaving: the nodes whose removal was requested. cut: the links that this fault has cut
+    leaving: the nodes whose removal was requested
+    cut:     the links that this fault has cut
     """
 
     evidence: Evidence
@@ -139,7 +141,7 @@ class MembershipInPartition(Membership):
 
 
 async def _remove_apart(cluster: _CanSplit, fault: _Apart, node: str, majority: Sequence[str]) -> Evidence:
-    """Ask the side of a partition that does not contain the node to remove it.
+    """Request the removal of a node. Send the request to the side of the partition that does not contain the node.
 
     If that side is the majority, retry until it has had time to elect a leader. If that side is the minority and it
     agrees, ask it to remove further nodes, until it would be a majority of the remaining members.

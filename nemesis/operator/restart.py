@@ -70,7 +70,7 @@ class Restart:
 
     @contextlib.asynccontextmanager
     async def within(self, limit_s: float) -> AsyncIterator[None]:
-        """Limit the user's method in the `async with` block to `limit_s` seconds, counted anew after each restart.
+        """Run the `async with` block with a timeout of `limit_s` seconds. Each restart of a node resets the timeout.
 
         The block exits only when all restarts have finished.
         Raises NotRestarted if a node did not come back, even if the user's method has caught that error.

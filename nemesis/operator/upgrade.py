@@ -1,6 +1,6 @@
 """A rolling upgrade: each fault stops one node, and its heal starts that node with another version.
 
-The versions stay mixed between two faults, and the last heal does not take an upgrade back.
+Between two faults, the cluster runs a mix of versions. The last heal does not undo the upgrade.
 """
 
 from __future__ import annotations
@@ -57,7 +57,8 @@ class CanUpgrade(CanKill, Protocol):
 class Upgrade(BaseNemesis):
     """The nemesis that moves one node after another to its next or previous version.
 
-    nodes: how many nodes have versions; None: all. can_downgrade: the value that the system's class declares
+    nodes:         the number of nodes that have versions to switch between; None if all nodes have them
+    can_downgrade: whether the system's class declares that it supports downgrades
     """
 
     name = "upgrade"

@@ -1,1 +1,1 @@
-"""Faults of processes: they end, pause, or get a wrong clock."""
+"""Faults that end a process, pause it, or make its clock wrong."""

@@ -27,7 +27,10 @@ class CanHarmServices(CanKill, CanPause, Protocol):
 
 @dataclass(frozen=True)
 class ServiceNemesis:
-    """The nemesis for one service. carries_links: whether all traffic between clouds passes through the service"""
+    """The nemesis for one service.
+
+    carries_links: whether all traffic between clouds passes through the service
+    """
 
     name: str
     carries_links: bool

@@ -25,7 +25,9 @@ LEAST_SLICES, MOST_SHARE = 2, 0.5
 class CanThrottle(Cluster, Protocol):
     """A cluster that can limit a node's CPU time.
 
-    Facts since `slow_down`: {node: {"slices": how often it ran, "ran_ms" and "stood_ms": the total times}}.
+    Its methods return these facts for each node, counted since the call of `slow_down`:
+    "slices" is how often the node was allowed to run, "ran_ms" is the total time that it ran,
+    and "stood_ms" is the total time that it was stopped.
     """
 
     async def slow_down(self, node: str, share: float) -> Facts:

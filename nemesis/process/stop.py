@@ -1,4 +1,4 @@
-"""Stops nodes with SIGTERM, for as long as an upgrade takes."""
+"""Stops nodes with SIGTERM, and keeps them down for about the duration of an upgrade."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
 """Kills a node right after it sends a message of one kind or saves a snapshot, and restarts it soon afterwards.
 
-A timed schedule hardly ever hits the moment between a message and the disk write that the message promises.
+A buggy node may send a message before it has written the matching state to disk. A fault at a scheduled time almost
+never hits the short gap between the message and the write.
 Nodes send votes only during elections, so this nemesis cuts links for a while to cause an election.
 """
 
@@ -40,7 +41,11 @@ class CanStir(CanTrigger, CanCut, Protocol):
 
 @dataclass(slots=True)
 class _Armed:
-    """The state of one armed trigger. stirring: the task that causes an election. links: the links it has cut now"""
+    """The state of one armed trigger.
+
+    stirring: the task that causes an election
+    links:    the links that this task has currently cut
+    """
 
     stirring: asyncio.Task[None] | None = None
     links: tuple[Link, ...] = ()

@@ -30,7 +30,8 @@ class Finding:
     subject: the name of the case. For the rule `alive`, the name of the link
     tables:  the tables with unexpected contents
     kind:    distinguishes defects that have the same rule and tables, such as "missing" and "doubled"
-    trials:  the names of the trials that show the defect. command: the shell command that repeats the first trial
+    trials:  the names of the trials that show the defect
+    command: the shell command that repeats the first trial
     """
 
     rule: Rule

@@ -1,4 +1,4 @@
-"""The result of exploring actions without assertions, and the text that reports it."""
+"""The result of an exploration whose actions have no assertions, and the text that reports this result."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Judgement(Exploration):
 
     notes:       the differences that were tolerated, and other remarks
     masks:       the values that vary from run to run
-    is_recorded: whether the cases come from a recording. If so, a case that changes no data is not the user's mistake
+    is_recorded: whether the cases come from a recording. Recorded cases are allowed to change no data
     """
 
     cases: list[CaseResult] = field(default_factory=list)

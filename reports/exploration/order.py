@@ -19,14 +19,18 @@ REPLAYS = 300
 
 @dataclass(slots=True)
 class Step:
-    """One request of an actor or, if `link` is empty, another point at which the actor resumed.
+    """One step of an actor in a race. A step is usually one request.
+
+    If `link` is empty, the step is not a request. It only records that the actor continued to run.
 
     is_switch: whether another actor was stopped so that this step could run
     waited:    whether the request waited in the server, for example for a lock
-    is_wake:   whether the step only marks the end of such a wait. Orders do not count these steps
+    is_wake:   whether the step only marks the end of a wait in the server
     is_slow:   whether the step is the arrival of a slow reply
     at_once:   whether the step was released together with the next step
-    has_job:   whether a server woke this worker from its wait for a job, so that the step is not an idle poll
+    has_job:   whether the actor is a worker that a server has woken for a job (as opposed to an idle worker that polls)
+
+    The step counts in an order such as "A:2 B:5" do not include steps with `is_wake`.
     """
 
     actor: str

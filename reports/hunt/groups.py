@@ -58,7 +58,7 @@ class Case:
 
 @dataclass
 class Group:
-    """One finding of a hunt: all failing runs that match the same name. The first of them gives the name."""
+    """One finding of a hunt: the failing runs that match one name. The finding is named after its first run."""
 
     name: Name
     cases: list[Case]
@@ -93,8 +93,9 @@ def grouped(outcomes: Sequence[Outcome]) -> list[Group]:
 def _explains(shrunk: Case, other: Case) -> bool:
     """Return whether the cases `shrunk` and `other` may be the same bug, although their names differ.
 
-    This applies only if `other` is not shrunk yet, and its name still lists several kinds of fault. Its crash point
-    may be a coincidence, and one of its faults may have the effects of the fault that `shrunk` needs.
+    This is possible only if `other` has not been shrunk yet, so that its name still lists several kinds of fault.
+    Crash points are not compared, since the crash point of `other` may be a coincidence. Both cases must have the same
+    symptom. For each fault of `shrunk`, `other` must have a fault that includes the same effects.
     """
     name, mixed = shrunk.failure.name, other.failure.name
     if not other.is_mixed or other.smallest is not other.first or name.symptom != mixed.symptom:

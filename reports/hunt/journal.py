@@ -110,7 +110,7 @@ class Attempt(Struct, frozen=True):
     of:       the number of the failing run that this run repeats or shrinks
     schedule: the faults to inject; None if they are drawn at random
     times:    how many times the run executes the schedule
-    rechecks: the number of a run with a doubtful failure, which this run repeats while no other cluster is running
+    rechecks: the number of an earlier run whose failure is in doubt. This run repeats it with no other cluster running
     """
 
     number: int
@@ -146,12 +146,13 @@ class Failure(Struct, frozen=True):
 class Outcome(Struct, tag="run", omit_defaults=True):
     """The result of one run of a hunt.
 
-    why:       the reason for the ending, if the ending is neither "yes" nor "no"
+    why:       an explanation of the field `ending`, if that is neither "yes" nor "no"
     reached:   the last phase that the run reached: the start of the nodes, their first operations, or the load
-    faults:    how many faults took effect. points: the crash points that the run saw and tried
+    faults:    how many faults took effect
+    points:    the crash points that the run saw and tried
     effective: the nemeses that took effect
-    pairs:     the pairs of faults that were proven, each with its placement, such as "kill-during-clock@same"
-    unproven_pairs: the pairs of faults that began, but were not proven
+    pairs:     the pairs of faults that provably took effect, with names such as "kill-during-clock@same"
+    unproven_pairs: the pairs of faults that began, but whose effect was not proven
     failovers: how often another node became leader; None if no other node can lead
     broke:     whether a client error ended the run, requests got no answer, or the run could not be judged at all
     at_s:      the hunt's elapsed time when the run ended
@@ -161,7 +162,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     culprits:  the workload that ended the run before the load, or two workloads that store their data in the same place
     stall_s:   how long the machine stalled the run; 0 if there was no stall
     doubted:   whether the result is unknown because a stall or another cluster may have caused the failure
-    suspect:   the failure of such a doubted run
+    suspect:   the failure that the run showed, if `doubted` is true
     deletes:   for each workload that supports deletes, why it deleted nothing; "" if it did delete
     """
 

@@ -53,8 +53,8 @@ class Summary:
     """The current state of a hunt.
 
     offered:  the values that the hunt can choose from, under the keys "workloads", "faults" and "nodes"
-    left_out: maps each thing that the hunt does not try to the reason
-    complete: whether the hunt has ended. Whether its coverage is complete is recorded in `account`
+    left_out: {something that the hunt does not try: the reason}
+    complete: whether the hunt has ended. This says nothing about coverage, which is recorded in `account`
     unsaved:  why some of the hunt's files could not be written
     """
 

@@ -1,4 +1,4 @@
-"""The units in which a hunt counts its coverage, and the cases that a run adds to each."""
+"""The categories (units) of a hunt's coverage, such as workloads or faults, and the cases that a run covers in each."""
 
 from __future__ import annotations
 

@@ -110,7 +110,7 @@ def _band_names(frame: _Frame) -> Markup:
 
 
 class LogScale:
-    """A logarithmic scale from durations to heights, over whole decades."""
+    """A logarithmic scale that maps durations to heights. It starts and ends at a power of ten."""
 
     def __init__(self, values: Numbers, height: float) -> None:
         least, most = max(1, int(values.min())), max(2, int(values.max()))

@@ -1,7 +1,7 @@
 """The report: one HTML file that works offline and makes no request.
 
-The verdict, the findings and their pictures need no JavaScript; the list of all operations and the time slider
-do.
+Only the list of all operations and the time slider need JavaScript. The verdict, the findings and their pictures work
+without it.
 """
 
 from __future__ import annotations

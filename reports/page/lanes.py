@@ -1,4 +1,4 @@
-"""The cluster on one time axis: faults, the nodes' roles, and the workers."""
+"""A timeline chart of the cluster, which shows the faults, the nodes' roles and the workers."""
 
 from __future__ import annotations
 
@@ -55,7 +55,8 @@ class Lane:
 class Chart:
     """A plot, and a column of labels (the gutter) of the same height beside it.
 
-    range_us: the start and end of the time axis. kinds: the kinds of bars in the plot, for the legend
+    range_us: the start and end of the time axis
+    kinds:    the kinds of bars in the plot, for the legend
     """
 
     gutter: Markup

@@ -27,8 +27,8 @@ class Step:
 
     state:       the object's state after the operation
     problem:     why the operation does not fit, or ""
-    comes_later: whether the operation started after another one that does not fit had completed.
-        If so, nothing is known about whether it fits
+    comes_later: whether an earlier operation does not fit, and completed before this operation started.
+        In that case, it is unknown whether this operation fits
     """
 
     row: Row

@@ -1,4 +1,4 @@
-"""What the nodes did around a moment: their merged event logs, and their logs compared entry by entry."""
+"""Shows the nodes around a given time: their merged event logs, and a comparison of their Raft logs by entry."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """The merged event log around an anomaly. before, after: the numbers of lines left out of the window."""
+    """The merged event log around an anomaly.
+
+    before, after: how many lines were omitted before and after this window
+    """
 
     lines: Sequence[Line]
     before: int
@@ -193,7 +196,8 @@ def logs_at(measured: Measured, anomaly: Anomaly) -> Logs | None:
 class _State:
     """A node's log, commit index and applied index at one moment.
 
-    terms, deleted: {log index: term} for the entries that the node has applied, and for those that it has deleted
+    terms:   {log index: term} for the entries that the node has applied
+    deleted: {log index: term} for the entries that the node has deleted
     """
 
     log: NodeLog = field(default_factory=NodeLog)

@@ -1,4 +1,4 @@
-"""Every client operation as compressed columns, which the page's script draws and searches."""
+"""Encodes all client operations as compressed columns. The page's script draws and searches this data."""
 
 from __future__ import annotations
 

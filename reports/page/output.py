@@ -1,7 +1,7 @@
 """The lines that the nodes wrote to stdout, stderr and their log files around an anomaly.
 
-Logs have no common format. Lines are placed in time by the sizes that the harness recorded, or else by their
-timestamps. Without either, the end of the log is shown.
+Logs have no common format. The time of a line is estimated from the file sizes that the harness recorded.
+If no sizes were recorded, the timestamps in the lines are used. If there are none either, the end of the log is shown.
 """
 
 from __future__ import annotations

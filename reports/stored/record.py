@@ -2,12 +2,13 @@
 
 <root>/<UTC stamp>-<name>/
   run.json             what was run: plan, seed, command, schedule, host, facts of the run, status
-  history.jsonl        operations, one a line; columns/ holds the same for machines
-  digest/              of a long history: what judging and reporting need of it (checkers/online/)
-  observations.jsonl   what nodes answered to Status; worker_states.jsonl: what the leader said of the workers
+  history.jsonl        the operations, one per line; columns/ holds the same data in columnar form
+  digest/              the parts of a long history that checkers and reports need (checkers/online/)
+  observations.jsonl   the nodes' answers to Status requests
+  worker_states.jsonl  the workers' states, as the leader reported them
   results.json         validity and verdicts
-  nodes/               what the cluster left: <node>/ (logs, event logs, WAL, metrics), lag.jsonl, exits.jsonl
-  hidden.json          where these files hold known secrets, if they do (reports/stored/secret_places.py)
+  nodes/               the cluster's files: <node>/ (logs, event logs, WAL, metrics), lag.jsonl, exits.jsonl
+  hidden.json          the positions of known secrets in these files, if any (reports/stored/secret_places.py)
   report.html
 <root>/latest          the newest run; index.html lists all
 
@@ -80,7 +81,9 @@ class RecordError(Exception):
 class Run:
     """A run read back from its directory.
 
-    path: its directory. meta: run.json. verdicts: None where it was not judged.
+    path:     the run's directory
+    meta:     the content of run.json
+    verdicts: the checkers' verdicts; None if the run was not judged
     """
 
     path: Path

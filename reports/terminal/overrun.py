@@ -1,7 +1,7 @@
 """Reports by how much a run exceeded its time limit.
 
-facts["load_s"] has three durations of the load and faults, in seconds: `asked` is the requested one (null if the run
-chose it), `planned` the planned one, and `took` the actual one.
+facts["load_s"] describes how long the phase with load and faults lasted, in seconds. `asked` is the duration that the
+user requested, or null if the run chose it. `planned` is the planned duration, and `took` is the actual duration.
 """
 
 from __future__ import annotations

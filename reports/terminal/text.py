@@ -1,4 +1,4 @@
-"""A run on the terminal: why it failed, its verdicts, and the table of several runs."""
+"""Formats runs for the terminal: the reason for a failure, the verdicts, and a table of several runs."""
 
 from __future__ import annotations
 

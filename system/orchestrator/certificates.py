@@ -3,7 +3,7 @@
     python -m crosswind.system.orchestrator.certificates DIRECTORY
 
 Each role gets the files DIRECTORY/<role>/tls.key, tls.crt and ca.crt. A process needs only those of its own role.
-The authority's key is not kept: to replace one certificate, delete the directory and create all of them again.
+The CA's private key is not kept. So to replace one certificate, delete the directory and create all certificates again.
 """
 
 from __future__ import annotations

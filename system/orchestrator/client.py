@@ -89,14 +89,14 @@ class Unresolved(Exception):
 class Client:
     """One logical client with one session. It may have one request outstanding.
 
-    addresses: {node id: "ip:port"} as dialled from the client's site
+    addresses: {node id: the "ip:port" at which this client reaches the node}
     client_id: the session's name, unique for each logical client of a run
-    pinned:    send to this node only; None: follow the leader
-    retry:     send a timed-out command again under the same (client, sequence), within the same submit
-    converse:  (node, address) -> the Conversation with that node; None: over gRPC
+    pinned:    the only node to send requests to; if None, the client sends them to the current leader
+    retry:     whether `submit` resends a command that has timed out, with the same client id and sequence number
+    converse:  a function that returns the Conversation for a node and its address; if None, gRPC is used
     tls:       the client's credentials; None: connections are not encrypted
 
-    A submit ends within attempt_timeout_s × 3 (× 6 with ask_twice).
+    A call of `submit` takes at most 3 × attempt_timeout_s, or twice as long with `ask_twice`.
     """
 
     def __init__(
@@ -161,8 +161,8 @@ class Client:
     async def submit(self, request: Request, *, ask_twice: bool = False) -> Answer:
         """Send a request and return its answer. Raises Refused or Unresolved.
 
-        The client stays usable after Unresolved. The unresolved command takes effect before the next successful
-        command, or never.
+        The client stays usable after Unresolved. The unresolved command either takes effect before the next successful
+        command, or never takes effect.
 
         ask_twice: simulate delayed duplicates. After the answer, resend the previous command and then this command,
                    and return the last answer. This has no effect on a Read

@@ -44,13 +44,13 @@ ATTEMPTS = 2
 class ObjectClient:
     """One logical client. It may have one request outstanding.
 
-    addresses: {worker: "ip:port"} as dialled from the client's site
-    client_id: its name, which also decides the first worker
-    pinned:    ask this worker only; None: another one each time
-    prefix:    precedes every key, so that runs have separate objects
-    tls:       as for Client
+    addresses: {worker: the "ip:port" at which this client reaches the worker}
+    client_id: the client's name, which also determines the worker that it asks first
+    pinned:    the only worker to send requests to; if None, the client asks a different worker each time
+    prefix:    a prefix for every key, so that different runs use different objects
+    tls:       the client's credentials; if None, connections are not encrypted
 
-    A submit ends within attempt_timeout_s × 2.
+    A call of `submit` takes at most 2 × attempt_timeout_s.
     """
 
     def __init__(

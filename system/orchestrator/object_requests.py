@@ -42,8 +42,8 @@ ObjectRequest = PutObject | ReplaceObject | GetObject
 class ObjectAnswer:
     """The answer to a request.
 
-    etag:  the object's ETag from the store, without quotes; None if there is no such object, or if the ETag
-           was not the expected one, so that nothing was put
+    etag:  the object's ETag from the store, without quotes; None if there is no such object.
+           It is also None if a conditional put wrote nothing because the object had an unexpected ETag
     md5:   the checksum of the body that the worker read, for a GetObject
     index: always None, since no log orders operations on objects
     """

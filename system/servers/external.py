@@ -1,4 +1,4 @@
-"""A server that runs already, as a role."""
+"""The role for a server that is already running."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A stand-in for another company's HTTP API, as a role. This file is also its program."""
+"""The role for a stub of a third-party HTTP API. This file is also the program that the stub's nodes run."""
 
 from __future__ import annotations
 

@@ -33,7 +33,10 @@ from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """The settings of one node. peers: {node id: "host:port"} of the other voters, as dialled from here"""
+    """The settings of one node.
+
+    peers: for each other voter, {node id: the "host:port" at which this node reaches it}
+    """
 
     node_id: str
     cluster_id: str

@@ -25,9 +25,9 @@ LINGER_S = 0.002
 class Driver:
     """Drives a replica on one event loop. Only the methods *_threadsafe may be called from another thread.
 
-    die:       ends the process; gets any exception that the replica raises, since its state may be wrong then
-    on_commit: gets the time from a command's append on this node to its commit, in seconds
-    on_flush:  gets the Raft node and the time of the flush, after each flush
+    die:       ends the process. It is called with any exception from the replica, whose state may then be wrong
+    on_commit: called with the seconds from the append of a command on this node to its commit
+    on_flush:  called after each flush, with the Raft node and the time of the flush
     now_ns:    the replica's clock
     """
 

@@ -1,4 +1,4 @@
-"""The workers as the leader sees them: they register through the log and send heartbeats to the leader."""
+"""The leader's registry of workers. Workers register through the Raft log, and send heartbeats to the leader."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class WorkerView:
 
 class Registry:
     """The time of each worker's last heartbeat in the current term.
-    A new leader has received none; ReplicatedRegistry (silence.py) adds what earlier leaders knew.
+    A new leader starts without any heartbeats. ReplicatedRegistry (silence.py) adds the data from earlier leaders.
 
     offline_after_s: a worker without a heartbeat for this long is offline
     """

@@ -94,7 +94,7 @@ class Replica:
     """One node's Raft core, connected to its state machine, disk, transport and event log.
 
     Its inputs are on_message, on_time, on_durable, on_snapshot, submit and read.
-    They have no effect outside until the caller calls flush, once for each batch of inputs.
+    Inputs have no external effect until `flush` is called. Call `flush` once after each batch of inputs.
     flush calls each `done` callback exactly once, unless the process dies first.
     If a callback submits something, that needs another flush.
 

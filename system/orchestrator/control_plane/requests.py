@@ -97,7 +97,8 @@ REFUSALS = {
 class Requests:
     """Handles the requests to one node.
 
-    boot: the node's boot number, for Status. peers: {node id: address} as dialled from this node
+    boot:  the node's boot number, which is reported in Status responses
+    peers: {node id: the address at which this node reaches that peer}
     """
 
     def __init__(

@@ -3,11 +3,15 @@
 As a result, a change of leader neither makes a live worker look offline nor hides a worker that is offline.
 
 The leader measures each worker's silence, and reports it through the log. The next leader continues from the last
-report. A worker cannot send a heartbeat while no node leads. So time without a leader never makes a worker count as
-offline: it is counted only up to one heartbeat interval before the limit.
+report. A worker cannot send a heartbeat while no node leads. So time without a leader must never make a worker count
+as offline. Such time can raise a worker's silence to at most `offline_after_s` minus one heartbeat interval.
 
-The leader reports after each heartbeat, every 2.5 s, and four times a second while it waits for a worker. A leader that
-has just restarted does not know how long it was down, and does not count that time.
+With the default settings, the leader writes a report in three cases:
+- when a heartbeat has reset a worker's silence
+- every 2.5 s while a worker's silence grows
+- four times a second while a worker's heartbeat is overdue, or this leader has not heard from the worker yet
+
+A leader that has just restarted does not know how long it was down, and does not count that time.
 """
 
 from __future__ import annotations

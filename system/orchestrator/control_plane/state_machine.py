@@ -1,4 +1,4 @@
-"""The replicated state machine: lists, registers, workers, and sessions, which apply each command once."""
+"""The replicated state machine: lists, registers, workers and sessions. Sessions ensure that a command applies once."""
 
 from __future__ import annotations
 
@@ -62,8 +62,8 @@ class StateMachine:
       {"op": "worker_silence", "silent_ms": {worker: integer}}     result {"index"}
       {"op": "tick"}, which removes expired sessions            result {"index"}
     A session entry's command is {"client"}, result {"index"}.
-    `seq` is an integer from 0 on. `expected` is null if the register should be unset. A worker's last
-    registration counts.
+    `seq` is an integer from 0 on. `expected` is null if the register should be unset. If a worker registers
+    again, the new registration replaces the old one.
 
     Sessions are part of the replicated state (Ongaro's dissertation, 6.3), so they survive restarts and
     elections.

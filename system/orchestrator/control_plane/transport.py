@@ -1,8 +1,8 @@
 """Raft's messages over gRPC: the replica's transport, and the service that the peers call.
 
 Each node keeps one stream open to each peer. It sends AppendEntries on it and gets the replies on it.
-The streams are open from the start: with new connections the median failover takes twice as long.
-Votes are unary calls. A snapshot has a connection of its own, so that replication never waits for one.
+The streams are opened when the node starts. Opening them only when needed would double the median failover time.
+Votes are unary calls. Snapshots use a separate connection, so that replication never waits for a snapshot.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ AppendCall = grpc.aio.StreamStreamCall[raft_pb2.AppendEntriesRequest, raft_pb2.A
 
 
 class GrpcTransport(raft_pb2_grpc.RaftServiceServicer):
-    """Sends and receives Raft's messages. Messages to peers leave after `start` is called.
+    """Sends and receives Raft's messages. No message is sent until `start` is called.
 
     peers:   {node id: "host:port"}
     deliver: called with (sender, message) for each valid message; invalid ones are refused and logged

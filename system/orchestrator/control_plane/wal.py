@@ -32,13 +32,13 @@ REPLACING = 2**64 - 1
 
 
 class Wal:
-    """One node's log. Opening it locks the directory, reads the log back and removes a torn end.
+    """One node's log. Opening it locks the directory, reads the log, and removes a torn write at its end.
 
     directory/wal.jsonl       the log
     directory/snapshot.jsonl  the newest snapshot (snapshot_file.py)
     directory/wal.synced  8 bytes, little-endian: how many bytes of wal.jsonl are synced. The file survives
                           kill -9, so a test can discard what a crash of the machine would have lost.
-                          All ones while the log is being replaced: then both files are synced.
+                          While the log is being replaced, all bits are set: the old and the new log are both synced.
 
     Raises WalError if the log must not be used, OSError if the directory cannot be used.
     """
@@ -86,9 +86,9 @@ class Wal:
         on_sync: Callable[[float], None] | None = None,
         on_snapshot: Callable[[Snapshot], None] | None = None,
     ) -> None:
-        """Start the writer thread. All functions are called on other threads than this one.
+        """Start the writer thread. The callbacks below run on other threads, not on the caller's thread.
 
-        on_durable: gets a mark once every record up to it is synced
+        on_durable: gets a record's number (its mark) once that record and all earlier records are synced
         on_failure: gets the exception if writing fails; nothing is written after that
         on_sync:    gets the duration of each sync, in seconds
         on_snapshot: gets each snapshot once it is durable
@@ -227,7 +227,8 @@ def recover(
 ) -> Replay | None:
     """Parse and verify the log after a restart. Return None if there is no log yet.
 
-    data: the log's bytes, or None if there is no file. promised_bytes: the length that was synced before the restart
+    data:           the log's bytes, or None if there is no file
+    promised_bytes: the length that was synced before the restart
 
     Raises WalError if the log must not be used.
     """

@@ -1,6 +1,6 @@
 """Mutants from a user's own Python file, given as FILE.py:VARIABLE.
 
-A mutant replaces one method. With this in bugs.py, `--mutant bugs.py:figure_8` plants one:
+A mutant replaces one method. If bugs.py contains the code below, `--mutant bugs.py:figure_8` injects that bug:
 
     from crosswind.system.orchestrator.mutants import Mutant, Place
 

@@ -13,7 +13,8 @@ from typing import Any
 class Place:
     """The method that a bug replaces, and the replacement.
 
-    owner: "module" or "module:Class"; imported when the bug is planted, since a real node has no simulator
+    owner: the method's owner, as "module" or "module:Class". It is imported only when the bug is planted, since it may
+           be part of the simulator, which a real node does not have
     """
 
     owner: str
@@ -33,20 +34,21 @@ class Place:
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A planted bug: one small change to a correct Raft. Real implementations have had each of them.
+    """A planted bug: one small change to a correct Raft. Each of these bugs has occurred in a real implementation.
 
     id:         its short name, such as E01
     name:       its name on the command line
     summary:    the change, in one line
     seen_in:    real implementations that had it
     place:      the method to replace
-    simulated:  the method to replace in the simulator, if it is another one
-    besides:    the names of other mutants that this one needs to have an effect
+    simulated:  the method to replace in the simulator, if it differs from `place`
+    besides:    the names of other mutants that must also be planted, or this bug has no effect
     only_simulated: whether it changes a part of the simulator, so that no real node can have it
     equivalent: why the system with this change is still correct; "" if it is not
-    unseen:     why clients rarely notice it; "" if they do
-    workload, nemeses: the run on real processes that should reveal it; no nemeses: not tried
-    caught_by:  the checkers that are right to report it in such a run
+    unseen:     why clients rarely notice the bug; "" if they usually notice it
+    workload, nemeses: the settings of a run on real processes that should reveal the bug. If `nemeses` is empty, no
+        such run is tried
+    caught_by:  the checkers that may correctly report the bug in that run
     """
 
     id: str

@@ -30,12 +30,12 @@ class Progress:
 
     next_index:  the next entry to send; all earlier ones were sent, but may not have arrived
     match_index: the last entry that is durable on the follower and equal to the leader's
-    probing:     next_index was wrong; send only empty messages until the logs match
+    probing:     whether next_index was wrong. If so, the leader sends only empty messages until the logs match
     inflight:    the last index of each batch that is sent but not acknowledged
     answered:    whether the follower has answered since the last check of the quorum
     round:       the newest read round that the follower has answered
-    lacks_entries:   the follower needs entries that are compacted, so it needs a snapshot
-    snapshot_index:  the last entry of the first snapshot that was sent for them; 0: none was sent
+    lacks_entries:   whether the follower needs a snapshot, because the entries that it lacks have been compacted
+    snapshot_index:  the last log index in the first snapshot that was sent to replace those entries; 0 if none was sent
     snapshot_due_ns: when a snapshot may be sent again
     """
 

@@ -30,10 +30,10 @@ class Ledger:
 
     Records are numbered from 1 in each boot. A record's number is its mark.
 
-    mark:          the newest record
-    state_mark:    the newest record of a term or vote
-    durable_mark:  the newest record known to be durable
-    durable_index: the last entry of the current log that is durable
+    mark:          the mark of the newest record
+    state_mark:    the mark of the newest record that holds a term or vote
+    durable_mark:  the mark of the newest record that is known to be durable
+    durable_index: the index of the last durable entry in the current log
     snapshot:      the newest durable snapshot
     """
 

@@ -17,7 +17,7 @@ class RequestVote:
     """A candidate asks for a vote in `term`.
 
     pre_vote: ask only whether the vote would be granted (Ongaro's dissertation, 9.6);
-              then `term` is the term in which the candidate would stand
+              in that case, `term` is the term that the candidate would use for the real election
     """
 
     term: int
@@ -38,7 +38,7 @@ class RequestVoteReply:
 
 @dataclass(slots=True)
 class AppendEntries:
-    """Replicates `entries`, which follow the entry (prev_log_index, prev_log_term). Empty: a heartbeat.
+    """Replicates `entries`, which follow the entry (prev_log_index, prev_log_term). A heartbeat has no entries.
 
     round: the number of the leader's newest read round (reads.py); the reply repeats it
     """
@@ -57,7 +57,7 @@ class AppendEntriesReply:
     """The reply to the AppendEntries with this round and prev_log_index.
 
     match_index:    on success, the last index that matches the leader's log and is durable on this node
-    conflict_term:  otherwise, the term of this node's entry at prev_log_index; 0 if there is none
+    conflict_term:  on failure, the term of this node's entry at prev_log_index; 0 if there is none
     conflict_index: the first index of conflict_term, or the index after this node's last entry
     """
 

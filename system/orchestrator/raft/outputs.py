@@ -53,11 +53,11 @@ class Event:
 class Outputs:
     """Everything that a node wants done since the last call of RaftNode.take.
 
-    records:   to persist, in this order; the mark of the last one is `mark`
-    messages:  to send
-    committed: to apply, in this order
+    records:   the records to persist, in this order. `mark` is the sequence number of the last record
+    messages:  the messages to send
+    committed: the committed entries to apply, in this order
     snapshot:  a leader's snapshot to save; RaftNode.on_snapshot reports that it is durable
-    events:    to write to the event log, in this order
+    events:    the events to write to the event log, in this order
     reads:     (read id, read index) of each read that a majority has confirmed; answer it from a state
                in which the entry at the read index is applied
     """

@@ -1,4 +1,4 @@
-"""Layer 2 of the node: its role, its timers, and when its messages may leave."""
+"""Layer 2 of the node: its role, its timers, and the rule for when a message may be sent."""
 
 from __future__ import annotations
 
@@ -25,7 +25,8 @@ class RaftConfig:
     voters: the ids of all voters, this node's included
     election_min_ns, election_max_ns: the range of the random election timeouts
     max_inflight: how many batches may be sent to a follower before it acknowledges the first
-    snapshot_entries: take a snapshot after so many applied entries; the log keeps a tenth as many before it
+    snapshot_entries: the number of applied entries between two snapshots. After a snapshot, the log still keeps the
+        entries just before it, up to a tenth of this number
     snapshot_retry_ns: the time after which a leader sends a snapshot again
     tick_ns: how often a leader tells the state machine, through the log, that time has passed
     """

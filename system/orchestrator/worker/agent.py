@@ -32,7 +32,7 @@ def retry_delays_s(random: Random) -> Iterator[float]:
 
 
 class Agent:
-    """Registers the worker, sends heartbeats, and starts again if the leader fails or has forgotten it."""
+    """Registers the worker and sends heartbeats. Registers again if the leader fails or no longer knows the worker."""
 
     def __init__(self, config: Config, registry: Registry, random: Random) -> None:
         self._config = config

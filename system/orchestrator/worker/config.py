@@ -29,7 +29,10 @@ from crosswind.system.orchestrator.tls import Tls, tls_from_env
 
 @dataclass(frozen=True, slots=True)
 class AddressBook:
-    """The control plane's addresses as dialled from here. by_id: {node id: address}, empty without ids."""
+    """The addresses at which this worker reaches the control plane.
+
+    by_id: {node id: address}; empty if the addresses were given without node ids
+    """
 
     addresses: tuple[str, ...]
     by_id: Mapping[str, str] = field(default_factory=dict)

@@ -92,7 +92,8 @@ class ObjectStore:
         if_absent: write only if the object does not exist
         if_match:  write only if the object's ETag is this one
 
-        Raises PreconditionFailed otherwise, or NoSuchObject for if_match without an object.
+        Raises PreconditionFailed if the condition does not hold.
+        Raises NoSuchObject if `if_match` is given and the object does not exist.
         """
         client = await self._client()
         request: PutObjectRequestTypeDef = {"Bucket": bucket, "Key": key, "Body": data}

@@ -14,8 +14,8 @@ class Task:
 
     arguments: the names of the required arguments
     optional:  the names of the optional ones
-    run:       (store, arguments) -> result; it does not catch the store's errors, and uses a thread for work
-               that takes more than a millisecond
+    run:       a function that takes the store and the arguments, and returns the result. It does not catch the store's
+               errors. It uses a thread for any work that takes more than a millisecond
     """
 
     name: str
