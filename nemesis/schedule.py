@@ -246,9 +246,9 @@ def _step(position: int, data: Any, known: Known) -> Step:
             )
     number, at_s, action, options = data["number"], data["at_s"], data["action"], data["options"]
     if not isinstance(number, int) or isinstance(number, bool) or number < 0:
-        raise ScheduleError(f"{where}: number is {number!r}, expected a whole number from 0")
+        raise ScheduleError(f"{where}: number is {number!r}, expected a whole number, 0 or more")
     if not _is_number(at_s) or at_s < 0:
-        raise ScheduleError(f"{where}: at_s is {at_s!r}, expected a number of seconds from 0")
+        raise ScheduleError(f"{where}: at_s is {at_s!r}, expected a number of seconds, 0 or more")
     if action not in ("inject", "heal"):
         raise ScheduleError(f"{where}: action is {action!r}, expected inject or heal")
     nemesis = _resolve(data["nemesis"], known, where)

@@ -55,7 +55,7 @@ class Entry:
     def __post_init__(self) -> None:
         if not 0 <= self.tried <= self.size or not self.size:
             raise ValueError(
-                f"{self.case}: {self.tried} of {self.size} {self.unit} cannot have been tried;"
+                f"{self.case}: {self.tried} of {self.size} {self.unit} tried is not a valid count;"
                 " expected a size above 0, and `tried` from 0 to that size"
             )
         if self.tried < self.size and not self.reason:

@@ -262,7 +262,7 @@ class Etcd(System):
                 }
                 if not new or self.put_if(new, unchanged):
                     return old
-            raise Fail("other clients changed the keys first in every attempt")
+            raise Fail("in every attempt, another client changed the keys first")
 
         def get(self, keys: Collection[str]) -> dict[str, tuple[Any, str]]:
             """Return {key: (value, revision of its last write)}, with (None, "0") for a key that does not exist."""

@@ -74,8 +74,7 @@ class Kafka(System):
             ):
                 raise ConnectionError(
                     f"{node.name} is not ready yet: its partitions are {led};"
-                    " whether it has found the group coordinator and the transaction coordinator:"
-                    f" {coordinators}"
+                    f" group coordinator found: {coordinators[0]}; transaction coordinator found: {coordinators[1]}"
                 )
 
     def leads(self, node: Node) -> bool:

@@ -173,7 +173,7 @@ def _pick(module: ModuleType, name: str, kind: Kind, where: str) -> Any:
         raise LoadError(f"{where}: no class in it has {kind.expected}{_hint(kind, *own.values())}")
     if kind is not SYSTEM and len(found) > 1:
         raise LoadError(
-            f"{where}: several classes fit, so add the name after a colon; there are: {', '.join(found)}"
+            f"{where}: several classes fit; add a colon and one of these names: {', '.join(found)}"
         )
     return next(iter(found.values()))
 

@@ -53,7 +53,7 @@ class MongoDb(System):
         if states - {"SECONDARY"} != {"PRIMARY"}:
             raise ConnectionError(
                 f"the replica set is not ready yet: the members are {', '.join(sorted(states))};"
-                " expected a primary, and otherwise only secondaries"
+                " expected a primary, with all other members as secondaries"
             )
 
     def ready(self, node: Node) -> bool:

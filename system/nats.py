@@ -150,7 +150,7 @@ class Nats(System):
                 text, sequence = self.look(key)
                 if self.put(key, element if text is None else f"{text},{element}", sequence):
                     return
-            raise Fail(f"another client changed the key first in all {ATTEMPTS} attempts")
+            raise Fail(f"in all {ATTEMPTS} attempts, another client changed the key first")
 
         def read_list(self, key: str) -> list[str]:
             text, _ = self.get(key)

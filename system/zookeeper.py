@@ -207,7 +207,7 @@ class Zookeeper(System):
                 results = self.wait(transaction.commit_async())
                 if results is not None and not any(isinstance(result, Exception) for result in results):
                     return old
-            raise Fail(f"another client changed a key first in all {ATTEMPTS} attempts")
+            raise Fail(f"in all {ATTEMPTS} attempts, another client changed a key first")
 
         def create(self, key: str, value: object, mode: int = PERSISTENT) -> str | None:
             """Create a znode and return its name; None if it exists already."""

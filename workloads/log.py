@@ -222,7 +222,7 @@ class Logs(Workload):
             raise
         except client.uncertain as error:
             await client.close()
-            raise Fail(f"{NOT_COMMITTED}abort: {_said(error)}") from None
+            raise Fail(f"{NOT_COMMITTED}the request to abort failed: {_said(error)}") from None
         if has_records and consumer.member:
             await client.close()
         consumer.must_seek = has_records and not consumer.member
@@ -297,9 +297,10 @@ class Logs(Workload):
                         waiting.discard(key)
             if waiting and asked_s - heard_s >= self.catch_up_s:
                 key = min(waiting)
-                got = f"only to offset {highest[key]}" if highest[key] >= 0 else "no record"
+                got = f"records up to offset {highest[key]}" if highest[key] >= 0 else "no record"
                 raise Stalled(
-                    f"{who} got {got} of partition {key}, and then nothing new for {self.catch_up_s:g} s (catch_up_s)"
+                    f"{who} got {got} of partition {key},"
+                    f" and then nothing new arrived for {self.catch_up_s:g} s (catch_up_s)"
                 )
         if begin[0] == "subscribe":
             yield from self._await_redeliveries(now_s)

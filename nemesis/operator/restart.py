@@ -57,7 +57,7 @@ class Restart:
             )
         if "kill" not in self._cluster.capabilities:
             raise TypeError(
-                'restart needs the commands of faults["kill"] in a system that is already running'
+                'restart needs the commands of faults["kill"], since Crosswind did not start this system; define them'
             )
         with contextlib.suppress(RuntimeError):  # this thread has no loop
             if asyncio.get_running_loop() is self._loop:

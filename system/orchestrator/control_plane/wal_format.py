@@ -130,7 +130,9 @@ def _decode_frame(line: bytes, number: int) -> list[Record]:
     records = frame["records"]
     check_sum(frame, number)
     if not isinstance(records, list) or frame["count"] != len(records):
-        raise ValueError(f"frame {number} should have {frame['count']!r} records, but has another number")
+        raise ValueError(
+            f"frame {number} should have {frame['count']!r} records, but the number of records differs"
+        )
     return [_record_from_json(record) for record in records]
 
 

@@ -54,7 +54,7 @@ class RaftConfig:
         limits = (self.max_batch_entries, self.max_batch_bytes, self.max_inflight, self.snapshot_entries)
         if min(limits) < 1:
             raise ValueError(
-                "max_batch_entries, max_batch_bytes, max_inflight, snapshot_entries: expected at least 1 each"
+                "expected at least 1 for each of max_batch_entries, max_batch_bytes, max_inflight and snapshot_entries"
             )
 
 
