@@ -50,7 +50,7 @@ class Layout:
                     )
                 roles[node], ports[node] = role, _ports(part.ports or {}, f"ports of role {role}")
         if len(roles) > MOST_NODES:
-            raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are possible")
+            raise ClusterError(f"the roles have {len(roles)} nodes; at most {MOST_NODES} are supported")
         return cls(roles, ports, _served(system, roles, ports), equal=len(system.roles) == 1)
 
     @classmethod
@@ -101,7 +101,7 @@ def _names(role: object, part: Description) -> list[str]:
         or role in RESERVED
     ):
         raise ClusterError(
-            f"a role is called {role!r}, which is not a valid name; start with a letter,"
+            f"{role!r} is not a valid name for a role; start with a letter,"
             f" use at most 41 letters, digits, - and _, and avoid the reserved names {', '.join(RESERVED)}"
         )
     if part.start is None and not isinstance(part.source, External):

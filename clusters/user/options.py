@@ -95,7 +95,7 @@ def _seconds(name: str, value: object, most: float = 3600) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 < value <= most:
-        raise ClusterError(f"{name} is {value!r}; expected seconds, more than 0 and up to {most}")
+        raise ClusterError(f"{name} is {value!r}; expected seconds, more than 0 and at most {most}")
     return float(value)
 
 

@@ -22,7 +22,7 @@ def checked(said: object, node: str) -> Start:
     command = said.command if isinstance(said, Start) else said
     if isinstance(command, str) or not isinstance(command, Iterable) or not command:
         raise ClusterError(
-            f"`start` gave {command!r:.60} for {node}; expected a list: the program and its arguments"
+            f"`start` returned {command!r:.60} for {node}; expected a list with the program and its arguments"
         )
     return said if isinstance(said, Start) else Start(list(command))
 

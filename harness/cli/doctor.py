@@ -77,7 +77,7 @@ def run(options: argparse.Namespace) -> int:
     required = [word.strip() for word in options.require.lower().split(",") if word]
     for word in required:
         if word not in names:
-            raise PlanError(f"--require={word}: expected some of {', '.join(names.values())}")
+            raise PlanError(f"--require={word}: expected one or more of: {', '.join(names.values())}")
     if options.ssh is not None:
         problems: list[str] = []
         HostClock().run(_visit(Fleet({it.name: it for it in named(options.ssh)}), required, problems))

@@ -137,5 +137,5 @@ def _time_s(text: str) -> float:
 
 def _jobs(text: str) -> int | str:
     if text != "auto" and not (text.isdecimal() and int(text)):
-        raise argparse.ArgumentTypeError(f"{text!r}; expected a whole number from 1, or auto")
+        raise argparse.ArgumentTypeError(f"{text!r}; expected a whole number of at least 1, or auto")
     return text if text == "auto" else int(text)

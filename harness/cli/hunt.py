@@ -204,7 +204,9 @@ def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
         raise OptionError("name the system with --system=FILE.py; `crosswind new mydb.py` writes an example")
     options = structs.replace(saved, **given)
     if options.system != saved.system:
-        raise OptionError(f"--resume: {flags.resume} is a hunt of {saved.system}; name another directory")
+        raise OptionError(
+            f"--resume: {flags.resume} contains a hunt of {saved.system}; name another directory"
+        )
     if options.time_s < LEAST_S:
         raise OptionError(
             f"--time-limit={options.time_s:g}s: expected at least {LEAST_S:g}s, such as 90s or 10m"
@@ -228,7 +230,7 @@ def _word(word: str) -> str:
 
 def _words(given: str) -> list[str]:
     if not all(names := [word.strip() for word in given.split(",")]):
-        raise argparse.ArgumentTypeError(f"{given!r}; expected names with commas between them")
+        raise argparse.ArgumentTypeError(f"{given!r}; expected comma-separated names")
     return [*map(_word, names)]
 
 

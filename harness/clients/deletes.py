@@ -51,7 +51,7 @@ async def decide_deletes(
         except _NoDelete as error:
             why = why or str(error)
         except Exception as error:  # without deletes the client may be right, and the rehearsal tells if not
-            why = f"trying it raised {describe(error)}"
+            why = f"a test call raised {describe(error)}"
             break
         else:
             workload.deletes = True
@@ -97,6 +97,6 @@ async def _insist(client: Client, call: Callable[[], Awaitable[_T]], until_s: fl
             return await call()
         except unanswered as error:
             if now_s() >= until_s:
-                raise _NoDelete(f"trying it raised {describe(error)}") from None
+                raise _NoDelete(f"a test call raised {describe(error)}") from None
         await client.close()
         await asyncio.sleep(PAUSE_S)

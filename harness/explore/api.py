@@ -162,7 +162,7 @@ def explore(
         return _announce(judged, judgement.summary(judged))
     if isinstance(scenario, tuple):
         raise PlanError(
-            "two scenarios race only with judge=True; pass that option,"
+            "a race between two scenarios requires judge=True; pass that option,"
             " or write one scenario that calls app.together"
         )
     on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
@@ -252,7 +252,7 @@ def _of_races(
 ) -> _Search:
     """Return the search that tries the orders of concurrent requests. Raises PlanError."""
     if type(switches) is not int or switches < 0:
-        raise PlanError(f"switches={switches!r}: expected a whole number from 0")
+        raise PlanError(f"switches={switches!r}: expected a whole number of at least 0")
     if selects:
         raise PlanError(
             f"`only` and `skip` select faults, not the orders of a race; to try one order, set {TRIAL_VARIABLE}"

@@ -349,7 +349,7 @@ class Hunt:
                 with ZipFile(io.BytesIO(archive)) as files:
                     files.extractall(path)
             except BadZipFile:
-                raise RecordError(f"run {outcome.attempt.number} could not pack its directory") from None
+                raise RecordError(f"run {outcome.attempt.number} could not archive its directory") from None
 
         outcome.directory = RunDirectory(self._journal.directory).write(_name(outcome.attempt), unpack).name
 

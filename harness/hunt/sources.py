@@ -55,6 +55,6 @@ def collect(options: Options) -> Sources:
     if sum(file.stat().st_size for file in readable) > MOST_BYTES:
         raise PlanError(
             f"--dask: the Python files beside {options.system} exceed {MOST_BYTES // 10**6} MB;"
-            " move it into a directory of its own"
+            " move the system's file into a separate directory"
         )
     return Sources(str(Path.cwd()), {str(file): file.read_bytes() for file in readable})

@@ -79,7 +79,7 @@ class Space:
     def __init__(self, options: Options) -> None:
         system = None if options.system == ORCHESTRATOR else subject(options.system)
         if not isinstance(system, Subject):
-            raise PlanError(f"--system={ORCHESTRATOR}: search it in the simulator, with `crosswind sweep`")
+            raise PlanError(f"--system={ORCHESTRATOR}: a hunt cannot test this system; use `crosswind sweep`")
         self.options, self.system = options, system
         self.left_out: dict[str, str] = {}
         self.alone: dict[tuple[str, int], Plan] = {}
@@ -292,7 +292,7 @@ class Space:
                 )
                 if word not in (*names, *own) and not is_count and not is_pair:
                     raise PlanError(
-                        f"{where}: {word!r} is no workload or fault; there are: {', '.join(names)}"
+                        f"{where}: {word!r} is not a workload or fault; there are: {', '.join(names)}"
                     )
 
     def is_asked(self, word: str) -> bool:
@@ -331,7 +331,7 @@ class Space:
     def _nodes(self, counts: Sequence[int]) -> list[int]:
         if wanted := self._wanted([f"nodes={count}" for count in counts]):
             return [int(word.removeprefix("nodes=")) for word in wanted]
-        raise PlanError("every node count is left out; name one with --nodes")
+        raise PlanError("all node counts are excluded from this hunt; specify one with --nodes")
 
     def _workloads(self, words: Sequence[str]) -> list[str]:
         usable, refusals = [], []

@@ -178,7 +178,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
     if not (model := model_of(run)):
         if options:
             raise RecordError(
-                f"{run.path}: this run's workload takes no {', '.join(options)}; omit the options"
+                f"{run.path}: this run's workload does not accept {', '.join(options)}; omit these options"
             )
         return []
     checker = partial(judge_as, model=model, **_model_options(run, model, options))

@@ -35,7 +35,7 @@ def check_names(names: Sequence[str]) -> None:
         elif len(names) > 1:
             raise PlanError(
                 f"{given}: your own workload cannot share a run, since it may use the data of the others;"
-                f" for one run each, use --workload={','.join(names)}"
+                f" to run each workload separately, use --workload={','.join(names)}"
             )
     if len(set(names)) < len(names):
         raise PlanError(f"{given}: name each workload once")

@@ -276,7 +276,9 @@ def plans(config: pytest.Config, default_seed: int) -> list[Plan]:
         nodes = min(values["nodes"] or [NODES])
         if values["schedule"]:
             if not all(is_own(word) for words in values["nemesis"] for word in words):
-                raise PlanError("--nemesis and --schedule: give one of them; a schedule names its faults")
+                raise PlanError(
+                    "--nemesis and --schedule: give only one of them; a schedule already lists the faults"
+                )
             values["nemesis"] = values["nemesis"] or [("none",)]  # the plan takes them from the schedule
         values["seed"] = values["seed"] or [default_seed]
         checks = tuple(values.pop("check"))
@@ -326,7 +328,7 @@ def _convert(option: Option, source: str, texts: Iterable[str]) -> Iterable[Any]
     for text in texts:
         words = [word.strip() for word in text.split(",")]
         if not all(words):
-            raise PlanError(f"{source}={text}: expected names or numbers with commas between them")
+            raise PlanError(f"{source}={text}: expected comma-separated names or numbers")
         try:
             values = [option.convert(word) for word in words]
         except PlanError as error:

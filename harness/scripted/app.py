@@ -136,7 +136,9 @@ class App:
 
     def _new_session(self) -> Session:
         if self._started and self._session.loop.is_open:
-            raise PlanError("this system is already running; for a second one, call crosswind.start again")
+            raise PlanError(
+                "this system is already running; to start another instance, call crosswind.start again"
+            )
         early = self._early
         try:
             if early and early.loop.do(early.has_started_early()):
@@ -175,7 +177,9 @@ class App:
     def ca_file(self) -> str:
         """Return the file of root certificates that the test's client must trust on a link listed in `decrypt`."""
         if not self._session.decryption:
-            raise PlanError('ca_file exists only with a decrypted link, such as decrypt="client -> api"')
+            raise PlanError(
+                'ca_file is available only with a decrypted link, such as decrypt="client -> api"'
+            )
         return self._session.decryption.file_for_client
 
     @property

@@ -80,7 +80,7 @@ class Aim:
         if type(self.at) is not str or len(self.at) > 4096:
             raise PlanError('`at` must be a string of up to 4096 characters, such as at="INCR"')
         if type(self.nth) is not int or self.nth < 1:
-            raise PlanError(f"nth is {self.nth!r}; expected a whole number from 1")
+            raise PlanError(f"nth is {self.nth!r}; expected a whole number of at least 1")
         if self.before and self.kind not in ALSO_BEFORE:
             raise PlanError(
                 f"{self.kind} does not support before=True; only these faults do: {', '.join(ALSO_BEFORE)}"
@@ -105,7 +105,7 @@ def traps_of(session: Session) -> Traps:
     traps: Traps | None = getattr(session.cluster, "traps", None)
     if traps is None:
         raise PlanError(
-            "single exchanges are seen only between local nodes of your own system,"
+            "faults on single exchanges work only between local nodes of your own system,"
             ' and with network="hosts" the system must have `roles`; for a Compose file with `nodes`,'
             ' pass network="proxies"; for a server that is already running, use crosswind.External'
         )

@@ -38,5 +38,5 @@ class Crashed(AssertionError):
 def seconds(name: str, value: object) -> float:
     """Return an argument that is a duration. Raises PlanError."""
     if not isinstance(value, (int, float)) or not 0 <= value < math.inf:
-        raise PlanError(f"{name} is {value!r}; expected a number of seconds, from 0")
+        raise PlanError(f"{name} is {value!r}; expected a number of seconds, 0 or more")
     return value

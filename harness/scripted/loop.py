@@ -37,7 +37,7 @@ class Loop:
         __tracebackhide__ = True
         if not self.is_open:
             work.close()
-            raise PlanError("the system has ended; use it only within `with crosswind.start(…)`")
+            raise PlanError("the system has been stopped; use it only within `with crosswind.start(…)`")
 
         async def tracked() -> T:
             return await self.spawn(work)

@@ -188,7 +188,7 @@ class Session:
         while nodes := await self.starting():
             if time.monotonic() > deadline_s:
                 raise Crashed(
-                    f"{nodes[0]} is not ready again after {self.start_s:g} s (start_s){self._last_lines(nodes[0])}"
+                    f"{nodes[0]} is still not ready after {self.start_s:g} s (start_s){self._last_lines(nodes[0])}"
                 )
             await asyncio.sleep(POLL_S)
 

@@ -99,7 +99,7 @@ class Steps:
             return [self._step(nemesis, options, aimed=False)]
         if name in NEMESES and name not in AIMABLE:
             raise PlanError(
-                f"{name} cannot be aimed at one end; name {'two ends' if of_links else 'no role or node'}"
+                f"{name} cannot target a single role or node; name {'both ends of a link' if of_links else 'none'}"
             )
         nodes = self.nodes(source)
         if not of_links:

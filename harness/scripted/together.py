@@ -125,7 +125,7 @@ class InOrder(Block):
 
     async def begin(self) -> None:
         if self._together.order:
-            raise PlanError("another order is in force; first end the `with` block of that order")
+            raise PlanError("another `in_order` block is still active; end it before you start a new one")
         self.workers = await self._session.cluster.find_workers()
         self._together.order = self
 

@@ -74,7 +74,7 @@ class RunningCluster(Described):
         nodes = [_node(system, name, layout) for name in system.nodes]
         for name, fault in system.faults.items():
             if name not in FAULTS:
-                raise ClusterError(f"faults has the unknown key {name!r}; it may have: {', '.join(FAULTS)}")
+                raise ClusterError(f"faults has the unknown key {name!r}; valid keys: {', '.join(FAULTS)}")
             if not isinstance(fault, Fault):
                 raise ClusterError(f"faults[{name!r}] is {fault!r}; expected Fault(do=…, undo=…, proof=…)")
             Act(name, fault, [nodes[0], nodes[-1]] if name in OF_LINKS else nodes[:1])

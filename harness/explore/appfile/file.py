@@ -307,7 +307,9 @@ def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
             or not isinstance(value, str | int | float)
             or "\0" in str(value)
         ):
-            raise PlanError(f"{key}.env.{setting}: expected a variable's name, and a text in quotes")
+            raise PlanError(
+                f"{key}.env.{setting}: expected a variable name with a quoted string as its value"
+            )
         env[setting] = str(value)
     return ServiceRole(**table | {"env": env})
 

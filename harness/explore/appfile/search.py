@@ -184,7 +184,7 @@ class _Session:
         listeners = {role: [it] for role, it in self._listeners.items() if role in served}
         if not listeners:
             raise PlanError(
-                f"{self._file.path}: {', '.join(self._listeners)} has no port; name a server as `entry`"
+                f"{self._file.path}: {', '.join(self._listeners)} has no port; set `entry` to a service that has a port"
             )
         for role, address in compose.published(self._file, app).items():
             listeners[role] += compose.hand_over(app, address.port)

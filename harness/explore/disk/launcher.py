@@ -60,7 +60,7 @@ class Launcher:
             self._send(parent.KILL)
         if (code := self.wait(_ENDS_WITHIN_S)) is None:
             raise ClusterError(
-                "a process of the program has survived SIGKILL; run the program as the same user as Crosswind"
+                "a process is still running after SIGKILL; run the program as the same user as Crosswind"
             )
         return code
 

@@ -150,7 +150,7 @@ def _check(rules: Rules, described: object, budget_s: float | None, depth: int, 
     if type(depth) is not int or depth not in (1, 2):
         raise PlanError(f"depth={depth!r}: expected 1 or 2")
     if type(switches) is not int or switches < 0:
-        raise PlanError(f"switches={switches!r}: expected a whole number from 0")
+        raise PlanError(f"switches={switches!r}: expected a whole number of at least 0")
     lists = {"ignore": rules.ignore, "cache": rules.cache, "restart": rules.restart, "known": rules.known}
     for name, texts in lists.items():
         if not isinstance(texts, (list, tuple)) or not all(isinstance(it, str) for it in texts):

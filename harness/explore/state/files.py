@@ -16,7 +16,7 @@ class Calls:
     def __init__(self, store: Store) -> None:
         if store.file is None:
             raise StoreError(
-                f"{store.name}: this stub has no file that records its calls, so they cannot be judged"
+                f"{store.name}: this stub has no file that records its calls, so the calls cannot be judged"
             )
         self._table, self._file = f"{store.name}:calls", store.file
         self.restore({})

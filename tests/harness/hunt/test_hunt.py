@@ -316,7 +316,7 @@ def test_equal_findings_are_grouped(names, findings):
         ("--nodes=0", "expected from 1"),
         ("--nemesis=kil", "did you mean kill"),
         ("--workload=bank", "not supported"),
-        ("--without=kil", "no workload or fault"),
+        ("--without=kil", "not a workload or fault"),
         ("--resume", "no hunt is saved"),
     ],
 )

@@ -207,7 +207,7 @@ def test_xdist_s_workers_share_the_drawn_seed(
         (("--workload=apend",), "ERROR: --workload=apend: no such workload; there are: append, register"),
         (
             ("--nemesis=partition,,kill",),
-            "ERROR: --nemesis=partition,,kill: expected names or numbers with commas",
+            "ERROR: --nemesis=partition,,kill: expected comma-separated names or numbers",
         ),
         (("--nemesis=kill", "--seed=x"), "ERROR: --seed=x: 'x': expected a whole number"),
         (
