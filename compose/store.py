@@ -1,4 +1,4 @@
-"""Builds an image with MinIO without a registry, and finds out which server runs in the container `minio`."""
+"""Builds a MinIO image without using a registry. Also detects which server runs in the container `minio`."""
 
 from __future__ import annotations
 

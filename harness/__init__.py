@@ -1,4 +1,4 @@
-"""One run, from its plan to its report, and the tools around it. May import every other package."""
+"""Plans, executes and reports runs, and provides the related tools. This package may import every other package."""
 
 from crosswind import _moved
 

@@ -1,6 +1,7 @@
 """The arguments of `run`, `start` and `explore`: their types, and the errors for a wrong keyword or type.
 
-Users' classes need no base class, so the types of their objects are protocols. A class itself is a `type`.
+Users' classes need no base class, so their instances are typed with protocols.
+An argument that is itself a class is typed as `type`.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ CheckLike: TypeAlias = Callable[..., object] | HasCheck | str | Path
 
 
 class KeywordError(PlanError, TypeError):
-    """A keyword that the function does not have, or a value of a wrong type."""
+    """Raised for an unknown keyword argument, or for an argument of the wrong type."""
 
 
 def checks_keywords(function: Callable[P, R]) -> Callable[P, R]:

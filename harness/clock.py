@@ -1,4 +1,4 @@
-"""A run's clock: this host's, or a simulated cluster's own."""
+"""The clock of a run: either the host's real clock, or the virtual clock of a simulated cluster."""
 
 from __future__ import annotations
 

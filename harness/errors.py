@@ -1,4 +1,4 @@
-"""Errors of the user's input, each shown as one line."""
+"""Exceptions for invalid user input. Each is shown as a one-line message."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class PlanError(ValueError):
 
 
 class ExecutorError(Exception):
-    """No process or worker can run the sweep; the message says why, and what to do."""
+    """Raised if no process or worker can run the sweep. The message says why, and what to do."""
 
 
 class RehearsalError(Exception):

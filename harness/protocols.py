@@ -1,4 +1,4 @@
-"""What a run needs of a system's cluster and of its clients."""
+"""The interfaces that a run requires from a system's cluster and clients."""
 
 from __future__ import annotations
 
@@ -58,8 +58,8 @@ class Slot:
 
     Slots are assigned to sites round-robin. Every second slot retries. Of every four slots, two may use any node, and
     two are pinned to their site's node. So twelve slots cover every behaviour at every site.
-    A pinned slot without retries only reads. A write to an isolated leader would hang, and the client would then miss
-    what goes wrong on that node.
+    A pinned slot without retries only reads. A write to an isolated leader would hang, and the blocked client
+    could not observe wrong results on that node.
 
     role: the role of the nodes that the client connects to; "" means the system's default nodes
     extra_s: the seconds added to the client's usual timeout

@@ -1,4 +1,7 @@
-"""The module that tests written by `crosswind shrink` import. It is a real file, so that type checkers find it."""
+"""Support for the tests that `crosswind shrink` generates, which import this module.
+
+The module exists as a real file so that type checkers can find it.
+"""
 
 from crosswind.harness.search.replay import SEEDS, WHAT, PartedError, found_again, replay
 

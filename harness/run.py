@@ -1,4 +1,4 @@
-"""One run: carried out, saved, judged and reported."""
+"""Executes one run, saves it, judges it, and writes its report."""
 
 from __future__ import annotations
 
@@ -98,11 +98,13 @@ def again(plan: Plan, runs: Path, schedule: Sequence[Step] | None, tuning: objec
 def run_plan(plan: Plan, runs: Path, show: Callable[[Progress], None] = lambda progress: None) -> Result:
     """Run a plan, judge it and write its report.
 
-    If only time bounds stay undecided because the host was too slow, the run is repeated once. Both runs are kept.
+    The run is repeated once if the only undecided checks are time bounds, and a slow host is the reason.
+    Both runs are kept.
 
     Raises RecordError if the run cannot be saved, and KeyboardInterrupt after saving.
-    Unless the verdict is no, it also raises InternalError after an error inside Crosswind and, for a user-defined
-    system, the error that ended the run early, such as a bug in its client.
+    Unless the verdict is "no", it also raises in these cases:
+    - After an error inside Crosswind, it raises InternalError.
+    - If an error ended the run of a user-defined system early, such as a bug in its client, it raises that error.
     """
     __tracebackhide__ = True
     result = _once(plan, runs, show)

@@ -63,7 +63,7 @@ class Phases(Protocol):
 class System(Planner, Protocol[C]):
     """A system under test. harness/adapters/system.py and harness/adapters/orchestrator.py implement it.
 
-    step_s: how much of the pause between two faults a slow inject or heal may use up
+    step_s: how long injecting or healing a fault may take before the later steps are postponed
     """
 
     step_s: float
@@ -107,7 +107,7 @@ def system_under_test(plan: Plan) -> System[Any]:
 
 @dataclass
 class Progress:
-    """A run as it is right now, for the live line. now_ns: the run's clock"""
+    """The current state of a run, for the progress line. now_ns: the run's clock"""
 
     plan: Plan
     phase: str = "start"

@@ -1,4 +1,7 @@
-"""The lists of faults that earlier releases offered. Crosswind itself reads each fault's `does`."""
+"""Lists of faults that earlier releases exported, kept for compatibility.
+
+Crosswind itself uses the attribute `does` of each fault instead.
+"""
 
 from crosswind.nemesis import NEMESES, having
 from crosswind.nemesis.does import declared

@@ -1,4 +1,4 @@
-"""The base class of nemeses: what most of them have in common."""
+"""The base class with the code that most nemeses share."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The common part of all clusters of a user's system: clients, leaders, and waiting until nodes are ready."""
+"""Code shared by all clusters that run a user's system: creating clients, finding leaders, and waiting for nodes."""
 
 from __future__ import annotations
 
@@ -397,8 +397,8 @@ class Described(ABC):
     async def _until(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
         """Call `ask` until it returns a true value.
 
-        Most exceptions are retried, since a starting system may fail in any way. After start_s, this raises
-        ClusterError with the text of `otherwise` and the last exception.
+        Most exceptions are retried, since a starting system may fail in any way. After `start_s` seconds, this
+        method raises ClusterError. The message contains the text that `otherwise()` returns, and the last exception.
         """
         began_s = since_s = time.monotonic()
         deadline_s, last = began_s + (self.options.start_s or START_TIMEOUT_S), ""

@@ -41,7 +41,7 @@ class NotDecrypted(ClusterError):
 
 
 class Decryption:
-    """The decrypted links of one cluster. Without links it does nothing. Raises ClusterError.
+    """Manages the decrypted links of one cluster, if there are any. Raises ClusterError.
 
     named: the links to decrypt, as pairs of role names or node names. roles: {node: its role}
     directory: the cluster's directory. ask: sends a request to the cluster's supervisor
@@ -77,9 +77,10 @@ class Decryption:
 
     @contextlib.asynccontextmanager
     async def starting(self, nodes: Mapping[str, Node], external: Mapping[str, str]) -> AsyncIterator[None]:
-        """Decrypt the links between nodes on entering the `with` block, and the test's own links on leaving it.
+        """Enable decryption in two stages, around a `with` block that starts the nodes.
 
-        The block starts the nodes. Because of this order, `ready` and `prepare` see the real certificates.
+        Decryption of the links between nodes begins before the block. Decryption of the test's own links begins after
+        the block, so that `ready` and `prepare` see the real certificates.
         external: {name: host} for each server that is already running
         """
         if not self.links:
@@ -103,10 +104,10 @@ class Decryption:
         await self._ask("decrypt", links=[*self.links])
 
     async def check(self) -> list[str]:
-        """Return a sentence for each sign that a peer may have refused the proxy.
+        """Return a message for each indication that a TLS peer may have rejected the proxy.
 
-        Raises NotDecrypted if a link cannot be decrypted. That exception replaces any error that is being handled,
-        because it explains that error.
+        Raises NotDecrypted if a link cannot be decrypted. If another exception is being handled, NotDecrypted
+        replaces it, because the failed decryption is its cause.
         """
         said: Facts = {}
         with contextlib.suppress(ClusterError):  # the cluster reports the end of its supervisor

@@ -1,4 +1,4 @@
-"""Addresses on this machine that lead, through the supervisor's pipe, to the ports of containers."""
+"""Forwards connections from local addresses to container ports, through the pipe to the supervisor process."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ def bind_published(service: str, port: int) -> list[socket.socket]:
 
 
 class Forwarding:
-    """The listeners of one cluster.
+    """The local listening sockets that forward connections to the containers of one cluster.
 
-    notify: sends a request to the supervisor. Until it is set, calls are reset
+    notify: a function that sends a request to the supervisor. While it is None, incoming connections are reset
     """
 
     def __init__(self) -> None:

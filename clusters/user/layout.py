@@ -23,7 +23,7 @@ RESERVED = ("client", "listen", "address", "name", "directory", "python", "here"
 class Layout:
     """The nodes of one cluster.
 
-    roles:  {node: its role}, in the order of their start
+    roles:  {node: its role}, in the order in which the nodes start
     ports:  {node: {name: number}}
     served: the nodes that clients talk to
     equal:  whether all nodes are replicas of each other, whatever their roles are called
@@ -58,7 +58,7 @@ class Layout:
         """Return the layout for a given list of node names.
 
         The system's `roles` may group the nodes, and its `ports` may differ by role.
-        services: {node: its role, unless `roles` gives it another}
+        services: {node: its default role}. The system's `roles` can override this default
         """
         system = Description.of(system)
         roles = {node: (services or {}).get(node, NODE) for node in nodes}

@@ -1,4 +1,4 @@
-"""Removes nodes from a user's system, and adds them again with empty disks, or only empties their disks."""
+"""Removes nodes from a user's system and adds them back with empty disks. It can also just wipe a node's disk."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ POLL_S = 0.1
 
 
 class Members(Roles):
-    """A base for clusters, which calls the system's `members`, `remove`, `add` and `promote`."""
+    """A base class for clusters. It calls the system's methods `members`, `remove`, `add` and `promote`."""
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:
         super().__init__(system, seed, nodes, data_dir)
@@ -90,7 +90,7 @@ class Members(Roles):
     async def remove_node(self, name: str, disturbed: Callable[[], bool] = bool) -> Facts:
         """Remove a node from the membership, wait for the other nodes to agree, and kill it.
 
-        The system may refuse to remove a running node, because other nodes have only just come back. In that case the
+        The system may refuse to remove a running node, because other nodes have only just recovered. In that case the
         node is killed first.
         """
         before = await self._members()
@@ -237,8 +237,8 @@ class _Agreement:
     def is_over(self, lists: Mapping[str, list[str]], *, has_begun: bool, is_complete: bool) -> bool:
         """Record the nodes' latest member lists, and return whether they agree or the time is up.
 
-        has_begun:   one of the lists shows the change
-        is_complete: all of them do
+        has_begun:   whether at least one list shows the membership change
+        is_complete: whether all lists show the membership change
         """
         if self._disturbed() or not (has_begun and self.has_begun):
             self._since_s = time.monotonic()

@@ -1,4 +1,4 @@
-"""The options in a system's description, checked and with their defaults."""
+"""Reads the options of a system class, validates them, and fills in the defaults."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TIMEOUT_S = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The options of a system, as docs/system-class.md lists them. None: the system does not say."""
+    """The options of a system, as listed in docs/system-class.md. None means that an option is not set."""
 
     failover_s: float | None
     start_s: float | None

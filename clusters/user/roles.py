@@ -1,4 +1,4 @@
-"""The processes of a user's system: starts them role by role, and restarts them where a role asks for that."""
+"""Starts the processes of a user's system, one role at a time. Restarts a process if its role requests restarts."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ IN_DIRECTORY = 'mkdir -p "$1" && cd "$1" && exec <"$2" && shift 2 && exec "$@"'
 
 
 class Roles(Described, Supervised):
-    """A base for clusters of local processes. A cluster fills `_places` before it starts the roles."""
+    """A base class for clusters of local processes. A subclass fills `_places` before it starts the roles."""
 
     bind_hint = (
         "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost;"

@@ -1,4 +1,4 @@
-"""Builds the command that starts a local node, and reads the node's output since that start."""
+"""Builds the command that starts a local node, and reads what the node has logged since it last started."""
 
 from __future__ import annotations
 
@@ -30,8 +30,9 @@ def checked(said: object, node: str) -> Start:
 def command_of(how: Start, *, first: bool, is_root: bool | None = None) -> list[str]:
     """Return the full command that starts a node.
 
-    At the first start the command includes the setup, so that the setup has the node's user, disk and logs.
-    is_root: whether root will run the command. None means the user of this process
+    When a node starts for the first time, the command also runs the setup. The setup therefore runs as the same user
+    as the node, and uses the same disk and log files.
+    is_root: whether root will run the command. If None, assume that the current user runs it
     """
     command = [str(word) for word in how.command]
     if first and how.setup:
@@ -47,21 +48,21 @@ def command_of(how: Start, *, first: bool, is_root: bool | None = None) -> list[
 
 
 class Output:
-    """The logs of a node, which all its starts append to."""
+    """Reads a node's log files. A restarted node appends to the same files."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.begin({})
 
     def begin(self, sizes: Mapping[str, int]) -> None:
-        """Ignore the output of earlier starts. `sizes` gives the size of each log before the current start."""
+        """Skip the old output. `sizes` gives the size of each log file just before the node last started."""
         self._read, self._shown = dict(sizes), False
 
     def sizes(self) -> dict[str, int]:
         return {log: path.stat().st_size for log in LOGS if (path := self._directory / log).exists()}
 
     def shows(self, text: str) -> bool:
-        """Return whether the current start has written the text."""
+        """Return whether the node has logged the text since it last started."""
         wanted = text.encode()
         for log in () if self._shown else LOGS:
             with contextlib.suppress(FileNotFoundError), (self._directory / log).open("rb") as file:

@@ -1,4 +1,7 @@
-"""Sets traps for single exchanges in a cluster's proxies, and reads their log (proxies/tapping.py)."""
+"""Sets traps in a cluster's proxies, and reads the proxies' log of exchanges (proxies/tapping.py).
+
+A trap injects a fault into a single exchange (a request and its reply).
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from crosswind.clusters.proxies.taps import LATE_S
 
 
 class Traps:
-    """The traps of one cluster. ask: sends a request to its supervisor"""
+    """The traps of one cluster. ask: a function that sends a request to the cluster's supervisor"""
 
     def __init__(self, ask: Callable[..., Awaitable[Facts]]) -> None:
         self._ask = ask

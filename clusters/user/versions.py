@@ -59,7 +59,7 @@ def check_versions(system: Description) -> None:
 
 
 class Versions(Roles):
-    """A base for clusters. Verbs and facts are those of CanUpgrade in nemesis/operator/upgrade.py.
+    """A base class for clusters that implements the protocol CanUpgrade (nemesis/operator/upgrade.py).
 
     Nodes begin with their oldest version, unless `use_newest` is called before the start.
     """

@@ -1,5 +1,4 @@
-"""Reads the gateway's settings from its environment. Latencies are round trips, as in the cluster's
-settings."""
+"""Reads the gateway's settings from its environment. All latencies are round-trip times."""
 
 from __future__ import annotations
 

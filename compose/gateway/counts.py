@@ -1,4 +1,4 @@
-"""Counts what the gateway has done to one link's packets: the evidence of a fault."""
+"""Counts what the gateway has done to one link's packets. The counts are the evidence that a fault took effect."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class Counts:
 
 @dataclass(slots=True)
 class Dwell:
-    """Measures how long the gateway holds the packets that arrived since a link's disturbances last changed."""
+    """Measures how long the gateway holds a link's packets.
+
+    It includes only the packets that arrived after the link's disturbances last changed.
+    """
 
     _since_ns: int = 0
     _recent: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=RECENT_PACKETS))

@@ -30,7 +30,7 @@ class Crossing:
 
 
 class Requests(Protocol):
-    """A source of control requests, whose file descriptors the main loop waits for in addition to the TUN devices."""
+    """A source of control requests. The main loop waits on its file descriptors as well as on the TUN devices."""
 
     def waited_for(self) -> tuple[list[int], list[int]]:
         """Return the file descriptors to read from, and to write to."""

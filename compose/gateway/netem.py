@@ -14,11 +14,11 @@ LIMIT_PACKETS = 100_000
 
 
 def choose(backend: str, one_way_ns: Mapping[str, int]) -> str:
-    """Choose the backend for the base latency, and return its name: "netem", which is then set up, or "tun".
+    """Choose the backend for the base latency, and return its name: "netem" or "tun". If it is "netem", set it up.
 
     Raises SetupError if "netem" is wanted and the kernel lacks it.
 
-    backend:    the wanted one: "netem", "tun" or "auto"
+    backend:    the requested backend: "netem", "tun" or "auto"
     one_way_ns: {device: its delay}
     """
     if backend == "tun":

@@ -3,8 +3,8 @@
 Network interfaces are identified by their subnet, never by name, since container engines number them in any order.
 The setup can be repeated in the same network namespace.
 
-The setup fails closed. Its first step forbids all forwarding, except into and out of the TUN devices. Only its last
-step takes the address .1 in each cloud, which the other containers route to.
+The setup fails closed. Its first step forbids all forwarding, except into and out of the TUN devices. The other
+containers route through the address .1 of their cloud. The gateway claims these addresses only in the last step.
 """
 
 from __future__ import annotations

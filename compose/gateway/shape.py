@@ -1,4 +1,4 @@
-"""The disturbances of the traffic from one site to another, which decide what happens to each packet.
+"""Decides what happens to each packet from one site to another, based on the active disturbances (network faults).
 
 This module does no I/O and reads no clock. Callers pass times in nanoseconds of any monotonic clock.
 Each disturbance of each pair of sites has its own random generator, `Random(f"{seed}/{pair}/{harm}")`.

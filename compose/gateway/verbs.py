@@ -1,4 +1,4 @@
-"""Requests to a running gateway: one line of JSON each, like their answers.
+"""Handles the control requests to a running gateway. Each request and each answer is one line of JSON.
 
 {"id": 1, "verb": "shape", …} → {"id": 1, "ok": {…}} or {"id": 1, "error": "one line"}. A refused request
 changes nothing.
@@ -17,8 +17,12 @@ Request = Mapping[str, Any]
 
 
 class Verbs:
-    """Answers requests. links: {ordered pair of sites: link}; status: the answer to `status`; clock:
-    monotonic ns."""
+    """Answers control requests.
+
+    links:  {ordered pair of sites: link}
+    status: the answer to a `status` request
+    clock:  returns the monotonic time in nanoseconds
+    """
 
     def __init__(
         self, links: Mapping[Pair, Link], status: Mapping[str, object], clock: Callable[[], int]

@@ -1,4 +1,4 @@
-"""The cluster classes that claim each capability, typed so that mypy checks their methods against its protocol.
+"""Lists the cluster classes that claim each capability, so that mypy checks them against the capability's protocol.
 
 No run imports this file. tests/harness/adapters/test_capabilities.py checks that it lists every claim.
 """
@@ -39,7 +39,7 @@ class Claim(Generic[P]):
 
 
 class _CutsSilently(nemesis.Cluster, Protocol):
-    """CanCut without the kind "refused", which needs a capability of its own."""
+    """The protocol CanCut, except for cuts of the kind "refused". Those cuts require a separate capability."""
 
     async def cut(self, links: Sequence[nemesis.Link], kind: CutKind) -> nemesis.Facts: ...
     async def mend(self, links: Sequence[nemesis.Link]) -> nemesis.Facts: ...

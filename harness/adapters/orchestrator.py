@@ -188,9 +188,10 @@ class _Clients(Clients):
 
 
 class _Phases:
-    """The phases of a run of the orchestrator. They need no roll call: event logs show whether a node has caught up.
+    """The phases of a run of the orchestrator.
 
-    A wait that times out does not raise, since the checkers report what is missing.
+    The nodes are not probed with a roll call, because their event logs show whether they have caught up.
+    A wait that times out does not raise an error, since the checkers report what is missing.
     """
 
     def __init__(self, cluster: Clouds, load: Load, watch: Watch) -> None:

@@ -93,7 +93,8 @@ CLIENT_METHODS = sorted(
 class Subject(System[Described]):
     """A user-defined system as a system under test. Raises PlanError if its class lacks something.
 
-    word: the value of --system. system: the class, or an object of it
+    word:   the value of --system
+    system: the system class, or an instance of it
     """
 
     least_time_s = 8.0  # room for three faults

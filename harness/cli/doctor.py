@@ -1,4 +1,4 @@
-"""`crosswind doctor`: what this machine allows, and the remedy for what it does not."""
+"""`crosswind doctor`: checks which features work on this machine, and says how to enable the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`crosswind explore`: faults and races for the commands of an app.toml, or for recorded requests."""
+"""`crosswind explore`: tests the commands of an app.toml, or recorded requests, under faults and races."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`crosswind fault`: one fault, in containers or processes that run already."""
+"""`crosswind fault`: injects one fault into containers or processes that are already running."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ OF_NODES = {
 class Asked:
     """The fault that the command line asks for.
 
-    sides:     the containers or processes; for faults of links, one list for each end
-    processes: whether they are processes
+    sides:     the target containers or processes. For a link fault, there is one list for each end of the link
+    processes: whether the targets are processes rather than containers
     by_ms:     for latency, the delay in each direction
     for_s:     how long the fault lasts; None: until the command ends
-    amount:    the share of packets or replies; for rate, bytes a second
+    amount:    the fraction of packets or replies that are affected. For the fault `rate`, the bytes per second
     seed:      decides which packets or replies are hit
     refuse:    whether a partition reports an error to the sender
     one_way:   whether only traffic from the first side is affected

@@ -1,4 +1,4 @@
-"""The faults of `crosswind fault` on links between containers, and their evidence."""
+"""Injects network faults between containers for `crosswind fault`, and collects evidence of their effect."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hides secrets in all that a command prints."""
+"""Hides secrets in all output of a command."""
 
 from __future__ import annotations
 

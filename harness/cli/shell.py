@@ -1,4 +1,4 @@
-"""`crosswind shell`: a shell, or one command, on the clients' host."""
+"""`crosswind shell`: runs a shell or a single command in the clients' network namespace."""
 
 from __future__ import annotations
 

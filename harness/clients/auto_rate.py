@@ -1,4 +1,4 @@
-"""Adapts the load's rate to what the system can handle while using only a fraction of one core (--rate=auto)."""
+"""Adapts the load's rate to what the system can handle (--rate=auto). The load uses only a fraction of one core."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ OVERLOADED_AFTER, LEAST_RATE = 5, 5.0
 
 
 class AutoRate:
-    """Adjusts the rate of a load to the system's answers and to the use of the CPU.
+    """Adjusts the rate of a load based on the system's responses and on the CPU usage.
 
     rate:  the current rate, in operations a second
     usual: the initial rate. The rate falls below it only if the system is overloaded

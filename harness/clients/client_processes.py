@@ -98,7 +98,7 @@ class _Channel:
 
 
 class _StandIn:
-    """A blocking client whose methods are those of a Client in another process."""
+    """A blocking client that forwards each method call to a Client in another process."""
 
     node: Node | None = None
 

@@ -1,8 +1,8 @@
 """Decides, before the first operation, whether a workload uses delete operations.
 
 A client may have a `delete` or `remove` method for another purpose, such as sending an HTTP request. Using that method
-as a delete would make a correct system look broken. So the method is tried first, without recording the calls, and
-before there is recorded data that it could destroy. If it works on any node, it is used on all nodes.
+as a delete would make a correct system look broken. So the method is tested first, before there is any recorded data
+that it could destroy. The test calls are not recorded. If the method works on any node, it is used on all nodes.
 """
 
 from __future__ import annotations

@@ -43,7 +43,9 @@ async def run_drain(
     now_s: Callable[[], float],
     is_refusal: Callable[[Op], bool] = lambda answer: False,
 ) -> Drained:
-    """Run a drain until it has read everything. Restart the drain after a failure, since a failure replaces the client.
+    """Run a drain until it has read everything.
+
+    After a failed operation the client is replaced, so the drain starts again.
 
     declines:   the errors that count as normal answers
     is_refusal: returns whether an answer is a follower's refusal. Followers are not required to serve reads

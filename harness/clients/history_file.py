@@ -22,7 +22,7 @@ _write.argtypes, _write.restype = (ctypes.c_int, ctypes.c_char_p, ctypes.c_size_
 
 
 class Entry(msgspec.Struct, gc=False):
-    """The fields of an Op, in an object that is many times cheaper to make."""
+    """An object with the same fields as an Op, but much faster to create."""
 
     index: int
     time_ns: int

@@ -41,15 +41,15 @@ RECONNECT_S = 0.02
 class Load:
     """The client processes of one workload. `run` returns when the time is up and every process has stopped.
 
-    If the workload uses a special role, one extra process writes to the system's regular nodes, so that the
-    history covers those nodes too.
+    A workload may send its operations to the nodes of a specific role. One extra process then writes to the system's
+    default nodes, so that the history covers those nodes too.
 
     clients: the factory for clients. Older programs omit it and pass only the cluster
     first:   the load of the first workload, if a run has several. Its `run` and `recover` act for all workloads
 
     loads:   the loads of all workloads. facts: the information that these loads have collected about the run
     prefix:  the prefix of this workload's operation names in the history
-    besides: functions that run as additional processes, until the event passed to them is set
+    besides: async functions that run alongside the clients. Each gets an event, and stops when that event is set
     last_write: the value of the last acknowledged write, or None
     """
 
@@ -218,7 +218,9 @@ class Load:
         *,
         ask_twice: bool = False,
     ) -> int:
-        """Retry an operation from each function in `draws` until it succeeds. Return how many functions succeeded.
+        """Retry one operation of each kind until it succeeds, and return the number of kinds that succeeded.
+
+        Each function in `draws` generates operations of one kind.
 
         The functions are used in order, and each gets `deadline_s` seconds. The client follows the leader, or tries the
         workers in turn. Each retry generates a new operation, because an uncertain write may have taken effect. If the

@@ -23,7 +23,13 @@ from crosswind.workloads.keyed import Keyed
 
 
 class AroundLoad:
-    """The rehearsal, the roll calls and the final reads of one run. load: the load of the run's first workload"""
+    """Runs the steps before and after the load.
+
+    These are the rehearsal (trying each operation before any fault), the roll calls (probing each node), and the
+    final reads.
+
+    load: the load of the run's first workload
+    """
 
     def __init__(self, cluster: Described, load: Load, watch: Watch) -> None:
         self._cluster, self._watch = cluster, watch

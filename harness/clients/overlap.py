@@ -2,7 +2,8 @@
 
 For example, a client may generate ids by incrementing its counter, or may watch all keys. Each workload is then correct
 alone, but together they would make the system look broken. So the workloads write one at a time, while the others read.
-If a client lists all keys, an overwrite does not change the list, but the other workload's key appears in the list.
+A client that lists all keys is a special case, because overwriting a key does not change the list. In that case, the
+overlap is detected when the other workload's key appears in the list.
 """
 
 from __future__ import annotations

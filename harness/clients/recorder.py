@@ -1,4 +1,4 @@
-"""Writes the history: the only place that makes operations and reads the clock for them."""
+"""Writes the history. Only this module creates the history's operations and gives them their timestamps."""
 
 from __future__ import annotations
 
@@ -22,13 +22,14 @@ RECENT = 10_000  # invocations whose times are kept, for the current rate
 
 @dataclass
 class Recorder:
-    """Operations in the order in which they were recorded, by any number of threads.
+    """Stores operations in the order in which they are recorded. Any number of threads may record operations.
 
     now_ns: the run's clock
     ops:    the operations, unless they are written to a file. length: how many were recorded
     acting: how many faults are being injected or healed right now
-    faults: how many are active. fault_steps: how many operations the nemesis has recorded
-    counts, outcomes: the client completions by type, and by outcome as reports count them
+    faults: how many faults are active. fault_steps: how many operations the nemesis has recorded
+    counts: the number of completed client operations of each type
+    outcomes: the same operations, counted by the outcome that reports show
     """
 
     now_ns: Callable[[], int] = time.monotonic_ns

@@ -1,6 +1,6 @@
 """Adds reads at two moments that the load usually misses: after a restart, and while a node is paused.
 
-The load never reads a key again once it has stopped using it. Without these extra reads, data lost in a crash would be
+The load moves on to new keys, and never rereads old keys. Without these extra reads, data lost in a crash would be
 noticed only in the final reads, many faults later.
 
 After a pause, an old leader briefly believes that it still leads. It can serve a stale read only if a request sent
@@ -30,7 +30,10 @@ SPARE_CLIENTS = 2
 
 
 class Rereads:
-    """The repeated reads of one workload. They use the roll call's clients, so they do not count towards coverage."""
+    """The extra reads of one workload.
+
+    They use the same clients as the roll call (roll_call.py), so they do not count towards coverage.
+    """
 
     def __init__(self, load: Load, workload: Keyed, roll_call: RollCall, cluster: Described) -> None:
         self._load, self._workload, self._roll_call, self._cluster = load, workload, roll_call, cluster

@@ -35,8 +35,8 @@ UNREACHABLE: Manner = ("fail", "no", "connection")
 class RollCall:
     """The roll calls of one run: one before the faults, and one after them.
 
-    served:     the nodes that clients talk to; the others must only be ready
-    catch_up_s: how long a node may take to serve again, and late elements to arrive
+    served:     the nodes that clients talk to. The other nodes only have to be ready
+    catch_up_s: how long to wait for a node to serve requests again, and for missing elements to appear
     unready:    returns why a node is not ready, or ""
     """
 

@@ -1,9 +1,10 @@
-"""The result of one attempt at a trial, and whether the host machine may have caused its failure.
+"""Holds the result of one attempt at a trial, and decides whether the host machine may have caused a failure.
 
 A failed trial is repeated. If the repetition does not fail, the trial's outcome depends on the first failure:
 
 - A missed deadline while the machine stalled: the trial gets the outcome of the repetition.
-- A missed deadline while other clusters ran, or a wrong answer during a stall: the same, and a gap is reported.
+- A missed deadline while other clusters ran, or a wrong answer during a stall: the trial gets the outcome of the
+  repetition, and a gap in coverage is reported.
 - Any other failure: the trial is FLAKY.
 
 If the repetition itself misses a deadline during a stall, it is run again. After three such tries the trial is FLAKY.

@@ -29,9 +29,10 @@ def reached_client(point: Point, given: str, error: Exception, messages: Sequenc
     """Tell whether a scenario's error is only the injected fault, as the scenario's own client saw it.
 
     That requires a fault that hit the client, hit a role that the client called, or restarted a server.
-    A timeout counts only if the fault withheld a reply. Otherwise the scenario timed out waiting for lost work.
+    A timeout counts only if the fault withheld a reply. Any other timeout means that the scenario waited for work
+    that the system lost.
 
-    given: the name of the transient error that the fault returned, if any
+    given: the name of the transient error that the fault injected, if any
     """
     if given and point.source == CLIENT and _is_passing_error(given, error, messages):
         return True

@@ -1,4 +1,4 @@
-"""Ends every kind of search in the same way: within its limits, and with a report."""
+"""Code shared by all kinds of search: it stops a search at its limits, and reports the result."""
 
 from __future__ import annotations
 

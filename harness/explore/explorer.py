@@ -1,8 +1,10 @@
 """Decides the order of the trials, and confirms their failures.
 
-A trial runs the scenario with a fault, runs it without a fault, and waits until every regular exchange occurs again.
-The next fault is injected only after that, since it could hide the damage. For example, a crash restarts a broken
-process. So passing trials share a cluster, but no trial depends on another, and they can run in any order.
+A trial runs the scenario with a fault, and then without a fault. It then waits until every regular exchange recurs.
+The next fault is injected only after that, because a new fault could hide the damage from the previous one.
+For example, a crash would restart a broken process.
+
+Trials that pass share one cluster. No trial depends on another, so trials can run in any order.
 """
 
 from __future__ import annotations
@@ -47,7 +49,8 @@ _AT_A_TIMER = (
 class Explorer:
     """The search that tries each fault at each exchange.
 
-    budget_s: for how long second faults are tried; None: not at all. jobs: how many clusters run trials
+    budget_s: the time to spend on trials that add a second fault. If None, there are no such trials
+    jobs:     the number of clusters that run trials
     """
 
     def __init__(
@@ -124,10 +127,10 @@ class Explorer:
         return self._later.plan(selection, self._result)
 
     def _pairs(self, selection: Selection) -> Iterator[Point]:
-        """Yield pairs of faults, each with a second fault during the recovery from the first.
+        """Yield pairs of faults. The second fault of each pair hits the recovery from the first fault.
 
-        Exchanges that occur only in the recovery come first. All other exchanges follow, because a familiar name may
-        hide new work: the write that cancels an order may have the same name as the write that confirms it.
+        Exchanges that occur only in the recovery come first. All other exchanges follow, because different requests
+        can have the same name. For example, the writes that cancel and confirm a purchase may have the same name.
         """
         added = {first: [*added_by_recovery(self._usual, run)] for first, run in self._passed.items()}
         others = {}

@@ -6,8 +6,9 @@ the points at which another actor could have run instead. Each such point gives 
 A switch stops an actor that could continue. Among orders with equally many switches, those that switch at a conflicting
 step (one that uses another actor's table or key) are tried first, and those with slow replies last. An order without
 conflicts is still tried, since views and triggers can hide tables. If actors run the same function, only orders in
-which the first of them starts first are tried. Faults are tried before the orders with two switches. No faults are
-injected into orders marked `*` or `&`, or at exchanges that occur only in a cluster's first run.
+which the first of them starts first are tried. Faults are tried before the orders with two switches.
+
+No faults are injected into orders marked `*` or `&`, or at exchanges that occur only in a cluster's first run.
 """
 
 from __future__ import annotations
@@ -44,8 +45,9 @@ _Access = tuple[str, int | None, bool]
 class Order:
     """An order of steps to try. Orders that sort lower are tried first.
 
-    switches: how often the order stops an actor that could continue. rank: lower if the switches are at conflicts
-    seen: the (turn, label) of each step of the trial that this order branches from
+    switches: how often the order stops an actor that could continue
+    rank: a sort key. It is lower if the switches occur at conflicting steps
+    seen: the steps of the earlier trial from which this order was derived, as (turn, label) pairs
     at, actor: this order repeats the first `at` of those steps, and then gives the turn to `actor`
     """
 

@@ -170,8 +170,9 @@ class Selection:
     ) -> list[Point]:
         """Add each pair of faults to the coverage account, and return the pairs to try.
 
-        Pairs come first if no earlier pair has the same second fault.
-        recoveries: {first fault that passed: [(message seen only during its recovery, its number since the fault)]}
+        Each distinct second fault is tried once before any second fault is tried again.
+        recoveries: maps each first fault whose trial passed to the messages seen only during the recovery from it.
+            Each message comes with its occurrence number, counted from the fault
         """
         ranks, seen = {}, Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
@@ -282,8 +283,10 @@ def _pattern(name: str, text: str | re.Pattern[str]) -> re.Pattern[str]:
 class _Series:
     """The exchanges in a run that have the same name.
 
-    numbers: which occurrences to try. distinct: whether the numbering skips repeats
-    repeats: how many other occurrences only repeat a poll. messages: one message for each number
+    numbers: the numbers of the occurrences to try
+    messages: one message for each of these numbers
+    distinct: whether repeated polls are skipped when occurrences are numbered
+    repeats: how many occurrences are not tried because they only repeat a poll
     regular: whether the exchange occurred in every run
     shifts:  whether the occurrences differ from each other, and their count also varies between runs
     """
@@ -343,8 +346,8 @@ def _series(
 def _worth_trying(run: Sequence[Message], most_tried: int) -> Iterator[int]:
     """Yield the numbers of the exchanges to try, for a name that occurs equally often in every run.
 
-    If there are few, all are tried, since they may come from different lines of code. If there are many, a series of
-    repeats is skipped except for its last exchange, which may come from the code after the loop.
+    If there are few, all are tried, since they may come from different lines of code. If there are many, repeated
+    exchanges are skipped. Only the last one in each series is tried, since it may come from the code after the loop.
     """
     for nth, (message, following) in enumerate(itertools.zip_longest(run, run[1:]), 1):
         if len(run) <= most_tried or not (message.is_repeat and following and following.is_repeat):

@@ -38,7 +38,7 @@ def new_key() -> str:
 
 
 class Stuck(BaseException):
-    """The scenario did not return in time. A scenario's `except Exception` must not swallow this."""
+    """The scenario did not return in time. An `except Exception` in the scenario does not catch this."""
 
 
 class Scenario:

@@ -1,4 +1,7 @@
-"""Finds out how a test wrote the arguments of `explore`, so that the printed test runs when pasted beside it."""
+"""Recovers the source text of the arguments that a test passed to `explore`.
+
+Crosswind uses this text in the test that it prints, so that the user can paste that test next to the original one.
+"""
 
 from __future__ import annotations
 

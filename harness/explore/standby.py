@@ -23,7 +23,7 @@ _SHARED = re.compile(r"/|port|bind|listen|replicaof|slaveof", re.IGNORECASE)
 
 
 class Standby:
-    """Hands out fresh clusters, and keeps the next one half started where that is safe."""
+    """Provides fresh clusters. When it is safe, it starts part of the next cluster in advance."""
 
     def __init__(self, new_app: Callable[[], App]) -> None:
         self._new_app = new_app

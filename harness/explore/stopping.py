@@ -17,7 +17,7 @@ _AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)
 
 
 class Stopped(KeyboardInterrupt):
-    """The search has reached a limit. Scenarios, faults and clusters unwind from it as they do from Ctrl-C."""
+    """Raised when the search reaches a limit. Scenarios, faults and clusters are cleaned up as after Ctrl-C."""
 
 
 class Limits:

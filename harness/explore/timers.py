@@ -1,7 +1,7 @@
 """Distinguishes the regular steps of an order from steps that a background timer adds only now and then.
 
-An order that branches at a timer's step cannot be repeated. The step also hides the orders that would otherwise have
-branched at that position.
+New orders are derived by switching actors at a step of an earlier run. If a timer caused that step, the new order
+cannot be reproduced. The timer's step also hides the orders that would otherwise have been derived at that position.
 """
 
 from __future__ import annotations

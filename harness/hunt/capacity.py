@@ -1,8 +1,11 @@
 """Decides whether this machine has room for one more cluster.
 
-A cluster uses little CPU during some faults and much after them, so it is not enough that cores are idle right now.
-There must also be room for the recent average CPU time per cluster, which includes all other work on the machine.
-A run that ends on a busy machine is therefore not replaced. A run that met a stall is not replaced for a while.
+A cluster uses little CPU during some faults and much more afterwards. So it is not enough that cores are idle now.
+The machine must also have enough spare CPU for one more average cluster. This average is the machine's recent CPU
+usage, including all other work, divided by the number of clusters.
+
+When a run ends on a busy machine, no new run takes its place. If the machine stalled during a run, fewer clusters run
+for a while.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Chooses a hunt's next run: breadth first, then depth. There are three types of run:
 
 - A broad run injects many kinds of fault in turn, under several workloads (Groce et al., Swarm Testing, 2012).
-- A run of pairs does the same with the least tried pairs of faults (pair_choice.py).
+- A pair run is like a broad run, but injects the pairs of faults that were tried least often (pair_choice.py).
 - A deep run injects only one kind of fault: at successive crash points, repeatedly, or for longer than usual.
 
 Each fault and workload has a weight, which is divided by how often it was tried. All systems use the same weights.

@@ -173,8 +173,8 @@ def _enter_failover(account: Account, outcomes: Sequence[Outcome]) -> None:
 def _enter_runs(account: Account, space: Space, outcomes: Sequence[Outcome]) -> None:
     """Record the runs in the coverage account.
 
-    Runs with an unknown verdict keep the hunt from passing, unless the runs that passed under faults outnumber them.
-    A run whose workload broke always keeps the hunt from passing.
+    If some runs have an unknown verdict, the hunt can pass only if a greater number of runs passed under faults.
+    The hunt never passes if the workload of any run broke.
     """
     calm = space.options.nemeses == (NO_FAULT,)
     passed = sum(it.ending == "yes" and (calm or it.faults > 0) for it in outcomes)

@@ -1,7 +1,7 @@
 """Chooses the runs that repeat and shrink a finding. Real runs are slow, so the likeliest cause is tried first.
 
 Shrinking makes progress only when the failure recurs, so failures that recur more often get more runs.
-A failure that depends on the timing of a fault seldom recurs at the first try, so each run repeats its faults often.
+A failure that depends on the timing of a fault seldom recurs at once, so each run injects its faults many times.
 """
 
 from __future__ import annotations

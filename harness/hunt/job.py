@@ -1,6 +1,6 @@
 """Runs one attempt in a process of its own (runner.py), and ends that process when its time is up.
 
-So a client that hangs or crashes costs one run, and no run sees the state of another.
+A client that hangs or crashes therefore affects only one run, and runs do not share any state.
 """
 
 from __future__ import annotations

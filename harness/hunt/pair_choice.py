@@ -44,10 +44,11 @@ class PairChooser:
     def in_order(
         self, rng: Random, pairs: Sequence[Pair], nodes: int, weights: Mapping[str, float]
     ) -> Iterator[Pair]:
-        """Yield one variant of each pair of faults, least tried first. For sorting, a yielded pair counts as tried.
+        """Yield one variant of each pair of faults, least tried first. Once yielded, a pair is sorted as if tried.
 
         Ties are broken at random, using the weights of the two faults. In two of every three pairs, a node is crashed
-        or partitioned while another fault is active on it. This applies until every class of fault has such a test.
+        or partitioned while another fault is active on it. This continues until every class of fault has been tested
+        in this way.
         A crashed node must then recover while the other fault is active, which never happens in everyday use.
         A partitioned node must notice that it is no longer the leader while the other fault is active.
         """

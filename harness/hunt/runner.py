@@ -1,4 +1,7 @@
-"""The process of one run of a hunt. It gets file descriptors for the job, the outcome and the archive."""
+"""The child process that executes one run of a hunt.
+
+It receives file descriptors for the job, the outcome and the archive.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Carries the user's Python files to Dask workers, which may have another directory or another file system."""
+"""Copies the user's Python files to Dask workers, which may have another directory or another file system."""
 
 from __future__ import annotations
 

@@ -219,10 +219,10 @@ class Space:
         return self._has_worked(self._parts(mix))
 
     def learn(self, outcome: Outcome) -> None:
-        """Record whether a run's combination of workloads, node count and disks reached the load.
+        """Record whether a run with this combination of workloads, node count and disks was able to start its load.
 
-        If the run could not start, exclude the parts that have never worked from later runs. If each part has worked
-        before, exclude only their combination.
+        If the run could not start, later runs avoid the parts of the combination that have never worked. If each part
+        has worked before, later runs avoid only this combination.
         """
         mix = outcome.attempt.mix
         parts = self._parts(mix)

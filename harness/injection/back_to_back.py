@@ -163,8 +163,9 @@ class BackToBack(Injector):
     async def _take_turns(self, turns: Turns) -> str:
         """Inject each kind of fault once per round, until a fault no longer fits into the time. Return why it stopped.
 
-        A kind that had no proven effect is injected again, for longer, at the end of the first round. A kind that
-        finds no node to hit twice in a row, such as an upgrade that is complete, is not injected again.
+        If a kind of fault had no proven effect, it is injected again, for longer, at the end of the first round.
+        A kind is dropped after two consecutive attempts without a target node. This happens to `upgrade`, for example,
+        when all nodes are already upgraded.
         """
         for number, words in enumerate(turns.rounds()):
             is_first, skipped = number == 0, False

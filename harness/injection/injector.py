@@ -129,7 +129,7 @@ class Injector:
             await self.act(replace(step, action="heal"))
 
     async def _play(self, steps: Sequence[Step], began: float) -> None:
-        """Play the steps of one nemesis.
+        """Execute the scheduled steps of one nemesis.
 
         A fault lasts as long as the schedule says, even if it begins late because the previous one ended late.
         A fault that could begin only after the time limit is left out.

@@ -1,4 +1,7 @@
-"""Applies user-defined checks to a run. User code named in a run is executed only here and by `Plan`."""
+"""Applies user-defined checks to a run.
+
+A saved run can refer to user code. Only this module and `Plan` execute that code.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Chooses the network backend, hosts or proxies, and moves a test to the hosts if it needs them."""
+"""Chooses the network backend: "hosts" (network namespaces) or "proxies".
+
+If a test needs "hosts", this module has the test rerun inside the namespaces.
+"""
 
 from __future__ import annotations
 

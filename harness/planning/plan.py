@@ -1,4 +1,4 @@
-"""A plan: everything that decides a run, as data."""
+"""Defines `Plan`, the data structure that holds all settings of a run."""
 
 from __future__ import annotations
 
@@ -64,8 +64,9 @@ class Plan:
     workload:     the name of a built-in workload, or a reference to a user-defined one (system/loading.py).
                   `system` has the same form
     nemeses:      names or references of the run's faults. "kill:api" limits a fault to the role or node "api"
-    turns:        all pairs of faults, such as "kill-during-clock", and single faults, in injection order; empty if
-                  there are no pairs. A pair given in `nemeses` is moved here, and replaced there by its two faults
+    turns:        the single faults and the pairs of faults (such as "kill-during-clock"), in injection order.
+                  It is empty if there are no pairs. If `nemeses` is given a pair, the pair is moved to `turns`,
+                  and `nemeses` lists the pair's two faults instead
     checks:       references to user-defined checks
     network:      the backend in use: "hosts", "proxies" or "ssh"
     not_given:    which of time_limit_s, rate and nodes were None. This is preserved in copies and stored plans

@@ -1,4 +1,4 @@
-"""The options of a plan that shape its load: several workloads, their keys, large values and a quiet time."""
+"""Handles a plan's load options: multiple workloads, keys, value sizes, and the idle time before the final reads."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """The pytest plugin: flags such as --workload and --nemesis, and the runs that they ask for.
 
-It is an entry point, so every start of pytest in an environment with Crosswind imports this file. Until the
-command line asks for a run it only adds flags. harness/plugin/session.py imports the packages that a run needs.
+The plugin is registered as an entry point, so pytest always imports this file if Crosswind is installed.
+Unless the command line asks for a run, the plugin only adds flags.
+harness/plugin/session.py imports the packages that a run needs.
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ class Moved(pytest.fail.Exception):  # type: ignore[misc,name-defined]
 
 
 class Outside:
-    """The hooks of a pytest that a user has started."""
+    """The hooks of the first pytest process, which the user started."""
 
     def __init__(self) -> None:
         self._environment = dict(os.environ)  # before any fixture has changed it
@@ -119,7 +119,7 @@ class Outside:
 
 
 class Inside:
-    """The hooks of the second pytest process, which runs one test for the first with the same command line."""
+    """The hooks of the second pytest process. It has the same command line as the first, but runs only one test."""
 
     def __init__(self, config: pytest.Config, told: str) -> None:
         file, self._names, folder = json.loads(told)

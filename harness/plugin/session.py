@@ -1,4 +1,4 @@
-"""A pytest session with runs in it: one test item for each plan, the live line, and the summary table."""
+"""Adds runs to a pytest session: one test item for each plan, a progress line, and a summary table."""
 
 from __future__ import annotations
 
@@ -269,7 +269,7 @@ def _row(result: Result, root: Path) -> dict[str, Any]:
 
 
 class _Terminal:
-    """Keeps the live line and pytest's own output apart."""
+    """Prevents the progress line from mixing with pytest's own output."""
 
     def __init__(self, config: pytest.Config, reporter: Any, live: Path) -> None:
         self._reporter = reporter

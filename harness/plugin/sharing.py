@@ -1,7 +1,7 @@
 """Avoids clashes with a project's own names: its flags, such as --seed, and the marker `nemesis`.
 
-pytest may load a conftest.py long after it has parsed the command line, and refuses a flag that is taken by then.
-So pytest knows only --crosswind-NAME, and --NAME is rewritten to that on the command line.
+pytest may load a conftest.py long after it has parsed the command line, and it rejects a flag that is already defined.
+So the plugin registers only --crosswind-NAME, and rewrites --NAME on the command line to --crosswind-NAME.
 """
 
 from __future__ import annotations

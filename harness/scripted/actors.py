@@ -20,8 +20,8 @@ Function = Callable[[], object]
 class Actors:
     """The threads that run the functions of `together`, one for each argument position.
 
-    The threads live as long as the system runs, and so do their thread-local connections. All async functions share
-    one event loop. It is the caller's loop, or else one that also lives as long as the system.
+    The threads and their thread-local connections live as long as the system runs. All async functions share one event
+    loop. This is the caller's loop, if the caller has one. Otherwise it is a loop that lives as long as the system.
     """
 
     def __init__(self) -> None:

@@ -257,9 +257,9 @@ class App:
     def strangers(self, *, closely: bool = False) -> list[tuple[str, str]]:
         """Return (node, address) for each connection that a node made to a server outside the system's roles.
 
-        Connections are watched only from the first call of this method on.
+        Monitoring of connections starts when this method is first called.
 
-        closely: until the next call, poll often enough to see short connections too
+        closely: if true, poll often enough to detect short connections too, until this method is called again
         """
         return self._session.loop.do(traps_of(self._session).strangers(closely=closely))
 
@@ -411,7 +411,8 @@ def start_early(
     Return None if no role can start early. Entering the new `App` with `with` starts the other roles, or all roles if
     the early start has failed.
 
-    choose: returns the roles to start early, given the argument of `start` and the system that was made from it
+    choose: a function that returns the roles to start early. It takes the argument that was passed to `start`,
+        and the system object that was built from that argument
     """
     if type(app._session.cluster) is not SystemCluster or app._session.decryption or app._disks:
         return None

@@ -77,7 +77,10 @@ class Block(ABC):
 
 
 class OfSteps(Block):
-    """A block that injects a nemesis' steps, just like a run. evidence: each step's proof of effect, after the block"""
+    """A `with` block that executes the steps of a nemesis, in the same way as a run does.
+
+    evidence: for each step, the proof that it took effect. It is available after the block
+    """
 
     def __init__(self, session: Session, name: str, steps: Sequence[Step]) -> None:
         super().__init__(session, name)

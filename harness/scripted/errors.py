@@ -1,4 +1,4 @@
-"""The ways in which a scripted test fails, besides its own assertions."""
+"""The exceptions that can fail a scripted test, apart from the test's own assertions."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, so that a cluster lives on while the test blocks, or sits in a debugger."""
+"""Runs an event loop in a separate thread, so that a cluster keeps running while the test is blocked or debugged."""
 
 from __future__ import annotations
 

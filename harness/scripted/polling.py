@@ -2,8 +2,8 @@
 
 A function is polling if it sleeps and sends the same request a third time while nothing has changed. A worker is
 polling if it asks for a job again while nothing has changed. A write counts as a change even if it returns 0 or nil,
-unless it repeats an earlier write with that result. Without a sleep, polling is only guessed: after 13 requests, or
-after 31 requests if they may be writes.
+unless it repeats an earlier write with that result. If an actor does not sleep, it is assumed to be polling after
+13 requests, or after 31 requests if they may be writes.
 
 Running the other actors first does not count as a context switch. The search also tries an order in which the actor
 polls until it gives up, and orders in which the others run before each of its last three requests. If the actor sends

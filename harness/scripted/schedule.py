@@ -3,9 +3,11 @@
 A step is a request that the proxies hold (clusters/proxies/gate.py). Only one actor runs at a time, so a new request
 belongs to the actor that ran last, whichever connection it arrives on.
 
-A reply is a separate step in two cases: if it is slow, or if its request to Redis or PostgreSQL woke a worker, which
-may act before the reply arrives. After each step, the schedule waits until the databases have answered and all threads
-of the test and of the roles sleep. Then each actor has its next step ready, has ended, or is waiting:
+A reply is a separate step if it is slow. It is also a separate step if its request to Redis or PostgreSQL woke a
+worker, because the worker may act before the reply arrives.
+
+After each step, the schedule waits until the databases have answered and all threads of the test and of the roles are
+asleep. At that point, each actor has its next step ready, has ended, or is waiting in one of these ways:
 
 - for a lock in PostgreSQL, if pg_blocking_pids names another connection through the proxies;
 - for a lock in MySQL or MariaDB, if InnoDB's status or the process list says so. If a server refuses these queries,
@@ -51,8 +53,9 @@ class Choice:
     ready: the actors that could take a step. running: the actor that ran last, if it is ready
     request: the request of the chosen step
     alike: the actors omitted from `ready` because an identical function has not started yet either
-    poll: (actor, id of its code, request label) if the previous actor is polling and so lets the others run first
-    polls: the labels of the steps taken, if the mark TO_ITS_END let the actor poll until it gives up
+    poll: set if the previous actor is polling, so that the others run first. It is (actor, code id, request label)
+    polls: the labels of the steps in a polling loop. Set if the order has the mark TO_ITS_END, which lets the actor
+        poll until it gives up
     is_endless: whether that polling loop had to be interrupted
     is_varied: whether most of the loop's steps differed. This is true for a throttled import, but not for a retry
     """
@@ -110,8 +113,11 @@ class Trace:
 class Stage:
     """The callbacks and the cluster data that a `Schedule` needs.
 
-    advance: see Tapping.advance. start, is_in_sleep: take a function's position in the call. roles: {node: role}
-    alike: for each function, the position of the first identical function. workers: the nodes without a port
+    advance: see Tapping.advance
+    start, is_in_sleep: callbacks that take the position of a function among the arguments of `together`
+    roles: {node: role}
+    alike: for each function, the position of the first identical function
+    workers: the nodes without a port
     """
 
     advance: Callable[[list[int], bool, float], Facts]

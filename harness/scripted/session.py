@@ -1,4 +1,4 @@
-"""The cluster of a scripted test from its start to its end: its faults, its health, and what happened."""
+"""Manages the cluster of a scripted test from start to stop, and tracks its faults, its health and its events."""
 
 from __future__ import annotations
 

@@ -28,7 +28,7 @@ _DRAWN_S = 600.0
 
 
 class Steps:
-    """The steps of one cluster. Its methods raise PlanError."""
+    """Builds the fault steps for one cluster. The methods raise PlanError for invalid arguments."""
 
     def __init__(self, cluster: Cluster, seed: int, *, disks: bool) -> None:
         self._cluster, self._disks = cluster, disks

@@ -1,4 +1,4 @@
-"""`app.together`, and the block that gives its steps an order."""
+"""Implements `app.together`, and the `in_order` block that controls the order of the concurrent requests."""
 
 from __future__ import annotations
 

@@ -22,7 +22,8 @@ SHORTEST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.05
 class Waiting:
     """A check that is repeated until a time limit.
 
-    Time in which a node restarts or waits for a delayed reply extends the limit, by at most the system's start_s.
+    The limit is extended while a node restarts or waits for a delayed reply. The extension is at most the system's
+    `start_s`.
     stays: whether the check must be true all the time. Otherwise it must be true only once
     """
 

@@ -16,7 +16,7 @@ from crosswind.system.orchestrator.mutants import MUTANTS, Mutant
 
 @dataclass
 class Tally:
-    """The results of one mutant's campaigns. seeds: how many each successful campaign needed."""
+    """The results of one mutant's campaigns. seeds: the number of seeds that each successful campaign needed"""
 
     mutant: Mutant
     campaigns: int = 0

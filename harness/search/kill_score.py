@@ -1,4 +1,4 @@
-"""Measure how soon the simulator finds each planted bug, and by which checker."""
+"""Measure how soon the simulator finds each planted bug, and which checker finds it."""
 
 from __future__ import annotations
 

@@ -35,7 +35,7 @@ class OutOfTimeError(Exception):
 class Finding:
     """A violation that a simulated run has shown.
 
-    by:   the checker, "recovery", or "progress" for a run that would not end
+    by:   the name of the checker that found it, or "recovery". It is "progress" if the run did not terminate
     kind: the kind of violation, such as "lost-commit"
     """
 

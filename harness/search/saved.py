@@ -24,7 +24,7 @@ VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """Everything that determines a simulated run. For a real run, the part that can be repeated.
+    """The inputs that fully determine a simulated run. For a run on real processes, only the repeatable inputs.
 
     tuning: None for a run on real processes. kinds: the kinds of its violations. trace_hash: "" if not known
     """

@@ -1,8 +1,8 @@
 """Find the smallest schedule that still shows the same kind of violation, by delta debugging.
 
 Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input", 2002: leave out halves, then
-quarters and so on, as long as the violation stays. The simulator draws randomness by counter, so leaving
-out a fault does not change the other draws.
+quarters and so on, as long as the violation stays. The simulator's random numbers are counter-based, so
+leaving out a fault does not change the other random choices.
 """
 
 from __future__ import annotations
@@ -34,7 +34,9 @@ Fault = tuple[Step, Step]
 class Shrunk:
     """The result of shrinking.
 
-    saved: the smallest run. tries, took_s: the runs and seconds that shrinking took. before, after: the fault counts
+    saved: the smallest run that shows the violation
+    tries, took_s: how many runs and how many seconds the shrinking took
+    before, after: the number of faults before and after shrinking
     """
 
     saved: Saved

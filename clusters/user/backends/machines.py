@@ -65,7 +65,7 @@ class SshCluster(HasNetwork, SystemCluster):
     A symbolic link to the cluster's directory has the same path on this host and on every machine. So `start` can
     write files and refer to them by path, and fetched logs are stored in the same place as the logs of local nodes.
 
-    needs: the capabilities that the run's faults need
+    needs: the cluster capabilities that the run's faults require
     """
 
     name = "ssh"

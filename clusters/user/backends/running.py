@@ -1,4 +1,7 @@
-"""Tests a system that is already running, and starts or removes nothing. The system's class defines fault commands."""
+"""Tests a system that is already running. Crosswind does not start or remove any part of that system.
+
+The system's class defines the commands that inject faults.
+"""
 
 from __future__ import annotations
 
@@ -38,8 +41,8 @@ Place = tuple[str, ...]
 class RunningCluster(Described):
     """The nodes of a system that is already running.
 
-    Its fault methods and their results are defined in nemesis/nemesis.py, with one difference: the result for a link
-    contains only "proof", which says that the user's proof command has confirmed the fault.
+    nemesis/nemesis.py describes the fault methods and their results. There is one difference: the result of a link
+    fault contains only "proof". This value says that the user's proof command has confirmed the fault.
 
     A fault ends when it is healed, when the cluster is stopped, or when this process ends, even by kill -9.
     """

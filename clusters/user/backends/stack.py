@@ -46,7 +46,10 @@ _NO_COMMAND = (126, 127)
 
 
 class StackCluster(SystemCluster):
-    """A cluster of a Compose file's containers, except the one-off jobs. Verbs and facts are as in SystemCluster."""
+    """A cluster whose nodes are the containers of a Compose file. One-off jobs are not nodes.
+
+    The fault methods and their results are the same as in SystemCluster.
+    """
 
     name = "stack"
     capabilities = frozenset(

@@ -1,7 +1,7 @@
-"""Pins the clients' threads to one core while the GIL limits them.
+"""Pins the client threads to one CPU core while the GIL is their bottleneck.
 
-Only one of them runs at a time anyway. On several cores, each hand-over of the GIL wakes another core, whose cache is
-cold. Threads that mostly wait, or that compute in parallel outside the GIL, keep all cores.
+The GIL lets only one thread run at a time. On several cores, each hand-over of the GIL wakes another core, whose cache
+is cold. Threads are not pinned if they mostly wait, or if they compute in parallel without holding the GIL.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ STAYS_PINNED = 0.7
 
 
 class Affinity:
-    """The cores of one load's threads. Outside Linux it does nothing."""
+    """Manages the CPU affinity of the client threads of one load. It has an effect only on Linux."""
 
     def __init__(self) -> None:
         self._allowed = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()

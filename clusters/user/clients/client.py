@@ -1,4 +1,4 @@
-"""Calls a user's own code: methods that are `async` or not, and clients that may fail in any way."""
+"""Calls the user's sync and async methods, and handles the errors of the user's clients."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def is_async(client: type[Any]) -> bool:
 class UserClient:
     """One logical client. It wraps the methods of a system's Client as coroutines with a timeout.
 
-    It reconnects after each `Fail`, so that it finds the leader in a system whose followers refuse requests.
+    It reconnects after each `Fail`, so that it can find the leader if followers refuse requests.
     uncertain: the exceptions that leave the outcome of an operation unknown
     """
 
@@ -88,8 +88,8 @@ class UserClient:
     ) -> None:
         """Create the client, without connecting yet.
 
-        first:      the node to begin with
-        turn(node): returns the node to try next, after this one has raised Fail
+        first: the node to connect to first
+        turn:  a function that takes the node on which a call raised Fail, and returns the node to try next
         """
         self.uncertain = (*UNCERTAIN, *options.uncertain)
         self._make: Callable[..., Any] = make

@@ -1,8 +1,10 @@
 """Runs the coroutines of blocking clients in threads, so that an operation never passes through the event loop.
 
-Each coroutine has a thread, and may await only `Blocking` calls. As on an event loop, one coroutine runs at a time
-between two awaits; only the calls overlap. When a call times out, its thread is left behind, and a new thread resumes
-the coroutine with Overdue. The old thread can therefore neither record a late answer nor begin another call.
+Each coroutine has its own thread, and may await only `Blocking` calls. As on an event loop, only one coroutine runs at
+a time. Only the blocking calls run concurrently.
+
+When a call times out, its thread is abandoned. A new thread resumes the coroutine by raising Overdue in it.
+The old thread can therefore neither record a late answer nor begin another call.
 """
 
 from __future__ import annotations
@@ -29,7 +31,10 @@ Work = Coroutine[Any, Any, None]
 
 
 class Overdue(BaseException):
-    """A call has passed its deadline. It is no Exception, so that a system's `failed` can never match it."""
+    """Raised when a call misses its deadline.
+
+    It does not inherit from Exception, so it never matches the exception classes in a system's `failed` option.
+    """
 
 
 class Blocking:

@@ -1,6 +1,6 @@
 """Turns the services of a Compose file into the roles of an app.toml.
 
-The file's published ports lead to Crosswind's copy of the services, or to the recorder.
+Connections to the file's published ports go to Crosswind's own instances of the services, or to the request recorder.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads an app.toml. `roles` and `entries` say what the system is, `commands` and `rules` what to run on it."""
+"""Reads an app.toml. `roles` and `entries` describe the system. `commands` and `rules` describe how to test it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class StoreRole:
 
 @dataclass(frozen=True, slots=True)
 class ServiceRole:
-    """A program of the user. Without a port it is a worker."""
+    """One of the user's programs. A program that has no port is treated as a background worker."""
 
     run: str
     port: int | None = None
@@ -64,7 +64,7 @@ class AppFile:
     """The content of an app.toml.
 
     entries: {role: recorder's port, or 0 for any port} for each recorded role. $URL points to the first of these roles
-    rules:   the rules for judging, except `prepare`, which needs the running system
+    rules:   the rules for judging. `prepare` is not set in them, because it needs the running system
     compose: if this is set, `compose.with_roles` adds the roles, the entries, and their ports on localhost
     """
 

@@ -1,4 +1,4 @@
-"""Keeps an application away from the developer's own servers, where each trial would repeat its writes."""
+"""Stops an application from using the developer's own servers, since every trial would write to those servers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""An HTTP proxy in front of the application. It records each writing request, and the stores' state before it.
+"""An HTTP proxy in front of the application. It records the requests that write data.
+
+With each request, it saves the state that the stores had before the request.
 
 Requests are forwarded one at a time, so that each change in the stores can be attributed to one request.
 """

@@ -1,4 +1,4 @@
-"""A recorded request, its name, and how it is sent again."""
+"""Represents recorded requests, gives them names, and replays them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Makes the system that an app.toml describes, and the variables by which its programs find each other."""
+"""Builds the system that an app.toml describes, and the environment variables that hold its roles' addresses."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def expand(text: str, env: Mapping[str, str]) -> str:
 
 
 class _Service(Program):
-    """A program of the user, which a shell runs in the file's folder."""
+    """One of the user's programs. A shell runs it in the folder of the app.toml."""
 
     binds_all = True
 

@@ -34,7 +34,7 @@ class ProgramFailed(subprocess.CalledProcessError):
 
 
 class ScratchDisk(Disk):
-    """A disk, and the launcher of the programs on it."""
+    """A disk that can fail, together with the launcher that runs programs on that disk."""
 
     launcher: Launcher
 

@@ -20,7 +20,7 @@ _LIBRARIES = tuple(map(sysconfig.get_path, ("stdlib", "purelib", "platlib")))
 
 
 class Notes:
-    """The variables, containers and user-defined objects that a function can reach, as they are now."""
+    """A snapshot of the variables, containers and user-defined objects that a function can access."""
 
     def __init__(self, function: object) -> None:
         self._members: dict[int, tuple[object, list[object]]] = {}

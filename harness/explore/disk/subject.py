@@ -25,13 +25,16 @@ class Crash:
     """A fault that is injected before the `nth` occurrence of disk call `call` on `node`, or at THE_END.
 
     state:       for a power failure, the unsynced changes that reached the disk
-    keeps_names: use a state in which the journal reached the disk completely
-    torn:        a seed. If it is set, a state drawn with this seed replaces `state`
+    keeps_names: whether to use a state in which the journal reached the disk completely
+    torn:        a random seed. If it is set, a crash state is generated from it and used instead of `state`
 
     These fields are set after the run:
-    hit, lost:   whether the fault was triggered, and whether any change was unsynced
+    hit:         whether the fault was triggered
+    lost:        whether there were unsynced changes
     lost_power:  whether the disk was put into the crash state
-    words, overtakers, unsynced: the three results of Daemon.describe for the crash state
+    words:       a description of the crash state
+    overtakers:  the positions of the changes that reached the disk although an earlier change did not
+    unsynced:    the first word of the description of each unsynced change
     """
 
     fault: str
@@ -74,8 +77,8 @@ class Crash:
 def limit_notes(lacked: Collection[str], said: str) -> list[str]:
     """Return a note for a failure if the program used an operation that Crosswind's disk does not support.
 
-    said: the error and the program's output. They are searched too, since the kernel rejects some calls before they
-        reach the disk
+    said: the error and the program's output. This text is also searched for unsupported operations, since the
+        kernel rejects some calls before they reach the disk
     """
     if not lacked and _REFUSAL not in said.lower():
         return []
@@ -88,7 +91,7 @@ class Refused(Exception):
 
 
 class Subject(Protocol):
-    """The `app` of a scenario, on fresh disks."""
+    """The program or servers under test, running on fresh disks. A scenario uses them as its `app`."""
 
     @property
     def disks(self) -> dict[str, Disk]: ...

@@ -25,7 +25,7 @@ class Answer(StrEnum):
 class Reply:
     """The result of an action.
 
-    status:   a text such as "200" or "302 to /orders/*" that completes "pay answered …". It is compared exactly
+    status:   a text such as "200" or "302 to /orders/*". It is compared exactly, and shown as in "pay answered 200"
     text:     the response body or the output. Comparisons parse JSON, and ignore values that vary between runs
     is_prose: whether the text comes from a web page. Page text varies, so a difference in it is reported only as a note
     """
@@ -40,7 +40,8 @@ class Reply:
 class Action:
     """One thing that a user does, such as a shell command or a recorded request.
 
-    perform: does it once. It may run in two threads at once. It returns `Answer.NONE` after `Rules.timeout_s`
+    perform: a function that performs the action once. Two threads may call it at the same time.
+        If there is no reply within `Rules.timeout_s`, it returns `Answer.NONE`
     """
 
     name: str

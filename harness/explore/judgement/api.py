@@ -1,4 +1,4 @@
-"""Explores cases without assertions: one after another on one cluster, with one result and one report."""
+"""Explores test cases that have no assertions. The cases run in sequence on one cluster, and share one report."""
 
 from __future__ import annotations
 
@@ -88,7 +88,8 @@ def explore_cases(
 ) -> Judgement:
     """Explore each case, print the summary, and return the result. Raises PlanError and ClusterError.
 
-    cases:   the cases, or a function that records them on the running cluster and adds skipped ones to the account
+    cases:   the cases, or a function that records them on the running cluster. The function also adds the skipped
+             cases to the coverage account
     faults:  by default all faults, except probably redundant ones. With "race" alone, only races are explored
     folder:  the user's folder, in which the programs run
     prints_summary: true when called from the command line. The summary then names flags instead of arguments

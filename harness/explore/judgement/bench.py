@@ -40,7 +40,7 @@ class Run:
 
 
 class Bench:
-    """The stores and the programs of a cluster.
+    """Runs actions on a cluster, and reads and resets the cluster's stores.
 
     is_late: whether the application keeps working after it replies. gap_s: the longest pause seen during that work
     timers:  the expiring keys that change without any action, such as workers' locks. They are left out of all states
@@ -130,8 +130,8 @@ class Bench:
     def settle(self, patience: Callable[[State], float | None], within_s: float = 0.0) -> State:
         """Wait until the stores stop changing, and return their state.
 
-        patience: returns how many seconds a state must stay unchanged to count as final. It returns None if expected
-            changes are still missing, and these may then take up to `within_s`
+        patience: a function that returns how many seconds a state must stay unchanged to count as final.
+            It returns None if expected changes are still missing. This method waits up to `within_s` for those changes
         """
         self.app.settle()
         state, began_s = self.read(), time.monotonic()

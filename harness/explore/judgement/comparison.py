@@ -55,9 +55,10 @@ class Match:
 
 
 class Comparison:
-    """Compares states for one case, using what the case's runs without faults have shown about its tables.
+    """Compares store states for one test case. It uses what fault-free runs have shown about the tables.
 
-    unjudged: sentences that say what was left out of the states. first_only: the tables written only by a first run
+    unjudged:   messages that say which data was excluded from the comparison
+    first_only: the tables that are written only in the first run
     """
 
     def __init__(self, rules: Rules, sessions: Collection[str]) -> None:

@@ -40,7 +40,8 @@ class Expected:
 
     alone:  the result of running each action by itself
     serial: for one action, the result of running it twice; for a race, the result of each serial order
-    runs:   the runs made on this cluster, shared by all cases. broken: the tables in this case's confirmed findings
+    runs:   the runs made on this cluster, shared by all cases
+    broken: the tables that are affected by this case's confirmed findings
     """
 
     def __init__(self, bench: Bench, case: Case, runs: Runs) -> None:

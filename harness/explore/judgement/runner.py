@@ -1,4 +1,4 @@
-"""Runs the trials of all cases on one cluster, with a reset of the stores in place of a fresh cluster."""
+"""Runs the trials of all cases on one cluster. It resets the stores instead of starting a fresh cluster."""
 
 from __future__ import annotations
 

@@ -11,7 +11,10 @@ from crosswind.harness.explore.state.tracker import Change, Delta, Store, StoreE
 
 
 class Calls:
-    """Tracks a stub's calls as table rows. Like a real API, it counts equal calls with one Idempotency-Key once."""
+    """Tracks a stub's calls as table rows.
+
+    As in a real API, identical calls with the same Idempotency-Key count as one call.
+    """
 
     def __init__(self, store: Store) -> None:
         if store.file is None:
@@ -39,7 +42,10 @@ class Calls:
 
 
 class Folder:
-    """Tracks a folder's files, such as cookie jars. They are reset but not judged. Subfolders and symlinks are kept."""
+    """Tracks a folder's files, such as cookie jars.
+
+    The files are reset, but not judged. A reset does not touch subfolders or symlinks.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -1,4 +1,4 @@
-"""A client of PostgreSQL for plain queries, so that reading a store needs no driver."""
+"""A minimal PostgreSQL client for simple queries, so that reading a store needs no driver."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SASL_FINAL = 12
 
 
 class Refused(StoreError):
-    """An error of the server. Its details are left out, since they quote rows."""
+    """An error returned by the server. The error's details are omitted, since they can contain row data."""
 
     def __init__(self, body: bytes) -> None:
         fields = {it[:1]: it[1:].decode(errors="replace") for it in body.split(b"\0")}

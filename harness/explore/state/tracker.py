@@ -1,8 +1,8 @@
-"""What all kinds of stores have in common.
+"""Shared definitions for the trackers of all kinds of data stores.
 
 A tracker describes its store as a delta: how many copies of each row it has gained or lost since the tracker was
-made. Deltas can be subtracted, so any two snapshots can be compared, and either can be restored. They need no keys
-and no order of changes.
+made. Deltas can be subtracted, so any two snapshots can be compared, and either can be restored. Deltas do not
+depend on primary keys or on the order of the changes.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ State = tuple[Change, ...]
 
 @dataclass
 class Remarks:
-    """What a user must know of the stores. A gap is something that cannot be read or reset."""
+    """Remarks about the stores, to be shown to the user. A gap is data that cannot be read or reset."""
 
     gaps: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
