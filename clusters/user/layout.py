@@ -101,7 +101,7 @@ def _names(role: object, part: Description) -> list[str]:
         or role in RESERVED
     ):
         raise ClusterError(
-            f"{role!r} is not a valid name for a role; start with a letter,"
+            f"role {role!r}: this is not a valid name; start with a letter,"
             f" use at most 41 letters, digits, - and _, and avoid the reserved names {', '.join(RESERVED)}"
         )
     if part.start is None and not isinstance(part.source, External):

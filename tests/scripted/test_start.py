@@ -45,7 +45,7 @@ def test_async_with():
 
     app = asyncio.run(script())
     assert is_gone(app.node("db").pid) and not app.directory.exists()
-    with pytest.raises(PlanError, match="has ended"):
+    with pytest.raises(PlanError, match="has been stopped"):
         app.settle()
 
 

@@ -58,7 +58,7 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
         (GOOD, "--", "give either --record"),
         (GOOD, "--record -- true", "give either --record"),
         (GOOD, "-- no-such-program x", "no-such-program: no such program"),
-        (GOOD, "--jobs=0", "expected a whole number from 1"),
+        (GOOD, "--jobs=0", "expected a whole number of at least 1"),
         (GOOD, "--fualts=all", "--fualts=all: no such flag"),
     ],
 )
