@@ -36,8 +36,11 @@ Checker = Callable[[History], Verdict]
 class _Entry(NamedTuple):
     """A registered checker, and the kinds of run that it applies to. `name` appears in its verdicts.
 
-    of:         "orchestrator" if it needs event logs or log indices; "simulator" if it also needs a simulated cluster;
-                "others" if it is only for systems without event logs, where the more precise checkers cannot run
+    of:         the kind of system that the checker applies to:
+                "any": every system
+                "orchestrator": the checker needs event logs or log indices
+                "simulator": the checker also needs a simulated cluster
+                "others": only systems without event logs, where the more precise checkers cannot run
     on_request: whether it runs only if a workload or nemesis lists it in its `checkers`
     """
 

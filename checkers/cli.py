@@ -1,4 +1,4 @@
-"""Judge histories on the command line: one line for each file, and an exit code."""
+"""The command that judges history files. It prints one line for each file, and sets the exit code."""
 
 from __future__ import annotations
 
@@ -43,11 +43,11 @@ _BYTES = {"": 1, "B": 1, "KB": 10**3, "MB": 10**6, "GB": 10**9, "KIB": 2**10, "M
 
 
 class OptionError(Exception):
-    """An option that cannot be used; the message is one line."""
+    """Raised for an invalid command-line option. The message is one line."""
 
 
 class Parser(argparse.ArgumentParser):
-    """A parser whose errors are one line."""
+    """An argument parser that reports each error in one line."""
 
     def error(self, message: str) -> NoReturn:
         """Print the error without the usage, and exit."""
@@ -82,7 +82,8 @@ class Judged:
 
     operations: the number of invocations by clients
     verdict:    None if the input was bad
-    reason:     why the input was bad. If there is a verdict, this says instead that the memory limit was reached
+    reason:     an error message: either why the input was bad, or that the memory limit was reached.
+                In the second case, there is also a verdict
     """
 
     path: Path

@@ -41,7 +41,7 @@ class HistoryError(Exception):
 
 
 class Declared(NamedTuple):
-    """A fault's declaration, as a run stores it. nemesis/does.py explains the fields."""
+    """The declared properties of a fault, in the form in which they are saved. nemesis/does.py explains the fields."""
 
     harms: Sequence[str]
     restarts: bool
@@ -58,10 +58,13 @@ class FaultWindow:
     nemesis:     the fault's name, such as "partition"
     target:      the planned target, such as "isolate-leader"
     nodes:       the affected nodes
-    inject_ns:   when the injection started; injected_ns: when it was complete
-    heal_ns:     when the heal started; healed_ns: when it was complete; None if the heal never ran or failed
-    took_effect: whether there is proof that the fault took effect. Proof from the heal replaces earlier proof
-    evidence:    that proof, as JSON values; summary: the same proof as one line of text
+    inject_ns:   when the injection started
+    injected_ns: when the injection was complete
+    heal_ns:     when the heal started; None if the heal never ran
+    healed_ns:   when the heal was complete; None if the heal never ran or failed
+    took_effect: whether there is proof that the fault took effect. If the heal reports proof, it replaces earlier proof
+    evidence:    that proof, as JSON values
+    summary:     the same proof as one line of text
     """
 
     step: int

@@ -21,7 +21,8 @@ class Met(Enum):
 def lag_within(lag: Sequence[tuple[int, int]], start_ns: int, end_ns: int) -> int:
     """Return for how many nanoseconds the host was stalled between start_ns and end_ns.
 
-    Each (time_ns, lag_ns) in `lag` is a timer or disk sync that was due at time_ns - lag_ns and happened at time_ns.
+    Each pair (time_ns, lag_ns) in `lag` describes a late timer or disk sync. It was due at `time_ns - lag_ns`, and
+    happened at `time_ns`.
     Overlapping delays are counted once.
     """
     waited_ns, counted_ns = 0, start_ns

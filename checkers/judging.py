@@ -84,7 +84,7 @@ class Judge:
 
     judge:    the function that checks a history; raises HistoryError for a history of another kind
     options:  the names in OPTIONS that it supports
-    commands: the operations whose value is an argument, which some clients record in the completion only
+    commands: the operations whose value is an argument. Some clients record this argument only in the completion
     observes: a function that returns whether a call's result could have revealed a violation
     takes_tables: whether the checker works on the columns of a Table; if not, it gets a list of operations
     returns:  maps an operation's name to the function that interprets the result of a client's method
@@ -304,8 +304,8 @@ def _invoked_with(op: Op, argument: Any) -> Op:
 def _other_readings(judged: Judge, history: History, request: Request, verdict: Verdict) -> Iterator[str]:
     """Yield a hint if a mistake in the input may explain the violation.
 
-    The first candidate is a timeout that was recorded as a failure. The second is a different initial state,
-    unless the verdict already suggests --initial.
+    Two mistakes are considered: a timeout that was recorded as a failure, and a wrong initial state. The initial state
+    is not considered if the verdict already suggests --initial.
     """
     likely = with_timeouts_open(history)
     if likely is not None and (other := judged.judge(likely[0], request).valid) is not Validity.NO:

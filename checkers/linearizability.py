@@ -1,9 +1,10 @@
-"""Linearizability of objects, judged from what the clients saw (Herlihy and Wing, 1990).
+"""Checks that the operations which clients recorded are linearizable (Herlihy and Wing, 1990).
 
-Linearizability is local, so each object is judged by itself. First come the exact algorithms of the
-object's model, which need no search. If none of them applies, a search decides, within the limits. A yes
-comes with an order that has been verified. A no comes with a small part of the history that contradicts
-itself, which a second algorithm has checked.
+Linearizability is a local property, so each object is checked separately. The checker first tries the exact algorithms
+of the object's model, which need no search. If none applies, it runs a search within the time and memory limits.
+
+The verdict YES includes a verified linearization. The verdict NO includes a counterexample: a small part of the history
+that is not linearizable. A second algorithm checks the counterexample.
 """
 
 from __future__ import annotations

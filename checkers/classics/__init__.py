@@ -24,11 +24,11 @@ class Classic:
     """A checker for one of Jepsen's standard workloads, and the operations that it accepts.
 
     judge:    (history, **options) -> Verdict; raises HistoryError for a history of another workload
-    commands: the operations whose value is an argument, which some clients record in the completion only
-    answers:  all other operations; if empty, the checker ignores the operations' names and uses only their values
+    commands: the operations whose value is an argument. Some clients record this argument only in the completion
+    answers:  the names of all other operations. If this is empty, the checker ignores names and uses only values
     options:  the options from judging.OPTIONS that the checker accepts; each has a default
     returns:  maps each operation that has a result to a function that interprets the result of a client's method
-    others:   the function that interprets the result of any other operation
+    others:   the function that interprets the result of an operation that is not in `returns`
     """
 
     name: str

@@ -1,4 +1,6 @@
-"""Eventually consistent counters: each final read counts all acknowledged additions, and any subset of crashed ones.
+"""Checks eventually consistent counters.
+
+Each final read must include all acknowledged additions. It may include any subset of the crashed additions.
 
 This follows Maelstrom's g-counter and pn-counter. Earlier reads may return anything. If a history marks no final reads,
 a read counts as final if it is the last operation of its process and started after all additions.

@@ -1,6 +1,7 @@
 """Helpers for final reads. These reads run after the system has had time to catch up, so they must not be stale.
 
-facts["final_reads"]["ops"] lists the indices of their invocations. The harness or a file's `:final?` marks supply it.
+facts["final_reads"]["ops"] lists the indices of their invocations. The harness fills in this list.
+For an imported file, the list has the reads that are marked `:final?`.
 """
 
 from __future__ import annotations

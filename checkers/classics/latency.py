@@ -1,7 +1,7 @@
 """Latency: how many operations there were and how long they took, overall and during each fault.
 
-The checker `latency` compares the latencies with a limit. It includes crashed operations, which took at least as long
-as their client waited.
+The checker `latency` compares the latencies with a limit. It also counts crashed operations. The time that the client
+waited for such an operation is a lower bound on its latency.
 """
 
 from __future__ import annotations

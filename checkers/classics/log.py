@@ -6,19 +6,23 @@ did not learn it. ["poll"] is acknowledged as ["poll", {key: [[offset, value] â€
 Every operation is a transaction: if one record of a crashed operation was polled, all of its records were stored.
 
 A poll continues where the process' previous poll of that log ended, unless the process has run an `assign` since.
-An assign of {key: offset} also says where the next poll begins. A process that subscribes may be given other logs at
-any time, even within a transaction, so the order of its records is checked only within each poll. A subscribe of
-{"group": name} joins a consumer group (log_groups.py). If the members of a group compete for single records, even the
-order within one poll is checked only if records are never redelivered.
+An `assign` with the value {key: offset} also sets the offset at which the next poll begins.
+
+After a `subscribe`, the system may assign other logs to the process at any time, even within a transaction. So the
+order of that process' records is checked only within each poll. A `subscribe` with the value {"group": name} joins a
+consumer group (log_groups.py). The members of a group may compete for single records. In that case, the order within
+a poll is checked only if records are never redelivered.
+
+The checker reports these anomalies:
 
   lost        an acknowledged record was never polled, although polls of its key reached its offset or a higher one.
               A crashed poll may have returned the record. So if a poll crashed, the loss is certain only if one
               process polled the records before and after it
   conflict    one offset has two values, or one value has two offsets: the log has more than one version, or stored
               a record twice
-  reordered   a poll returned offsets that do not increase, or went back before the process' previous poll. Or a
-              record has a smaller offset than one that was acknowledged before it was sent, or than one that the
-              same operation sent earlier
+  reordered   a poll returned offsets that do not increase, or went back before the process' previous poll. Or record B
+              has a smaller offset than an earlier record A. A is earlier if it was acknowledged before B was sent,
+              or if one operation sent A before B
   skipped     a process' polls jumped over a record that other polls returned
   unexpected  a polled record was never sent, its send is recorded as failed, or it was polled before it was sent
   precommitted-read, G1c, G1c-realtime
@@ -57,7 +61,7 @@ def log(history: History, *, at_least_once: bool = False, competing_consumers: b
     """Judge a history of sends and polls. Raises HistoryError for an operation that this module does not describe.
 
     at_least_once:       whether a record may be stored twice and polls may go back, as after a retry or a rebalance
-    competing_consumers: whether the members of a group get single records, and not whole logs
+    competing_consumers: whether a group's members compete for single records, instead of being assigned whole logs
     """
     logs: dict[str, _Log] = {}
     anomalies: list[Anomaly] = []
@@ -127,7 +131,8 @@ class _Log:
     """The records of one key's log. Values are indexed by their `identity`.
 
     sent:     for each value that may have been sent, the invocation of its send
-    refused:  for each value whose send failed or was aborted, the invocation; `errors` has the reasons
+    refused:  for each value whose send failed or was aborted, the invocation of that send
+    errors:   the reasons why those sends failed
     stored:   the offsets of the records that are certainly in the log; None if the client did not learn the offset
     done:     the completions of acknowledged sends
     repeated: the values that were sent more than once
@@ -204,8 +209,10 @@ class _Log:
     def overtaken(self, highest: int, up_to: int) -> Iterator[Anomaly]:
         """Yield a `lost` anomaly for each record that was never polled, although a later record was polled.
 
-        Only later records at or below the offset `up_to` count. This covers lost records whose own offset is unknown,
-        or is above `highest`, the highest offset that was polled.
+        This check is for lost records whose offset is unknown or is above `highest`.
+
+        highest: the highest offset that was polled
+        up_to:   a later record proves a loss only if its offset is at most this value
         """
         last = max(
             (name for offset, name, *_ in self.records() if offset <= up_to and name in self.sent),

@@ -5,9 +5,10 @@
   redelivered    the group received a record twice. Any rebalance may cause this, so it is an anomaly only if the system
                  promises "at-most-once" or "exactly-once" delivery
 
-A member's poll counts if its operation committed. If the outcome is unknown, both cases are accepted. A crashed poll
-without a recorded result may have consumed one range of consecutive records from each log. Such a poll does not excuse
-missing records if the system promises "at-least-once" or "exactly-once" delivery.
+A record counts as received if the operation that polled it committed. If the outcome of that operation is unknown,
+the record may count as received or as not received. A crashed poll without a recorded result may have consumed one
+range of consecutive records from each log. But if the system promises "at-least-once" or "exactly-once" delivery,
+missing records are an anomaly even after such a poll.
 
 Members may compete for single records, as in NATS JetStream and Redis Streams. The group's records then have no order,
 because an unacknowledged record is redelivered after later ones. Other members may also have consumed records from the
@@ -53,7 +54,7 @@ class _Group:
 class Groups:
     """The consumer groups of one history.
 
-    delivery: the guarantee that the system states, if any
+    delivery: the delivery guarantee that the system promises, such as "at-least-once", if there is one
     compete:  whether members compete for single records
     """
 
@@ -82,7 +83,7 @@ class Groups:
     def polled(self, name: str, call: Call, answers: Answers | None, *, is_certain: bool) -> None:
         """Record what a member's operation polled.
 
-        answers:    None if it is not known what the operation polled
+        answers:    the results of the operation's polls; None if they are unknown
         is_certain: whether the operation has committed
         """
         group = self._groups[name]

@@ -4,9 +4,12 @@ Snapshot isolation forbids this anomaly, and parallel snapshot isolation allows 
 storage for geo-replicated systems", 2011, §3).
 
 This follows Jepsen's long-fork test. Each key is written once, by a transaction [["w", key, value]]. It is read
-together with the other keys of its group, by a transaction [["r", key, value or nil] …]. If the writes take effect in
-one order, the writes seen by two reads of the same keys must be subset and superset. If each read has seen a write that
-the other has not, no such order exists. A read of a value that no transaction wrote is an anomaly too.
+together with the other keys of its group, by a transaction [["r", key, value or nil] …].
+
+Take two reads of the same keys. If the writes take effect in a single order, one read must see all writes that the
+other read sees. If each read has seen a write that the other has not, no such order exists.
+
+A read of a value that no transaction wrote is an anomaly too.
 """
 
 from __future__ import annotations
@@ -87,7 +90,7 @@ def long_fork(history: History) -> Verdict:
 class _Read:
     """A read of one group of keys.
 
-    keys: {identity of a key: the key as the history has it}
+    keys: maps the `identity` of each key to the original key in the history
     seen: the values of the keys that had been written
     """
 

@@ -4,7 +4,8 @@ This follows Jepsen's set-full. An element is "known" once its add, or a read th
 Each element gets one of three outcomes:
 
   stable      from some read onward, every read contains the element
-  lost        the last read to start, or any final read, lacks the element although it was known before that read
+  lost        the element is missing from a read that started after the element became known. That read must be a final
+              read, or the read that started last
   never-read  otherwise: the element was never known, or no read started after it became known
 
 A stable element is "stale" if a read lacks it although it was known before that read started. This is an anomaly only
@@ -119,7 +120,8 @@ class _Life:
     shown:  the most recently started read that contains the element
     missed: a read that started after `known` and lacks the element. For a stable element, it is the last such read.
             For a lost element, it is the first such read after `shown`, or else a final read
-    latency_ns: the time from `known` to the last read that lacks a stable element, or that contains a lost element
+    latency_ns: for a stable element, the time from `known` to the last read that lacks the element.
+            For a lost element, the time from `known` to the last read that contains the element
     """
 
     element: Added
@@ -177,8 +179,9 @@ def _life(
 ) -> _Life:
     """Classify an element as stable, lost or never-read.
 
-    shown:  the last read that contains the element
-    absent, finally_absent: the last read and the last final read that lack it
+    shown:          the last read that contains the element
+    absent:         the last read that lacks the element
+    finally_absent: the last final read that lacks the element
     """
     if known is None:
         return _Life(element, "never-read", None, None, None)
@@ -246,8 +249,8 @@ def _duplicates(reads: Sequence[_Read]) -> list[Anomaly]:
 def _unexpected(asked: dict[Hashable, Added], first_shown: dict[Hashable, _Read]) -> list[Anomaly]:
     """Return an anomaly for each element that a read returned before any add of it had started.
 
-    It is enough to check the first read to complete that contains the element. If the add had started by then, it had
-    also started before all other such reads completed.
+    Among the reads that contain the element, only the one that completed first is checked. If the add had started
+    by then, it had also started before the other reads completed.
     """
     found = (
         unexpected(read.shown[key], asked.get(key), read.invoke, read.done)

@@ -4,8 +4,8 @@ This holds only if the remove came after the add, at a replica that had the elem
 any other remove. The workload `set` ensures that condition, so removes are judged only in runs of that workload.
 
 Reads may be stale. So an element counts as having reappeared only if a final read, or the last read to start, shows it.
-A remove with an unknown outcome may take effect at any later time, or never. But once a final read has missed the
-element, it is either removed or lost, so no later final read may show it.
+A remove with an unknown outcome may take effect at any later time, or never. But if a final read lacks the
+element, the element has been removed or lost. Later final reads must then lack it too.
 """
 
 from __future__ import annotations

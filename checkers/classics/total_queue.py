@@ -8,10 +8,10 @@ of each element that it returned. There are three differences from Jepsen:
 - An element counts as lost only if the queue was found empty after its enqueue: by a drain, or by a dequeue that
   returned nil or failed because the queue was empty.
 
-An at-least-once queue redelivers what a crashed dequeue removed, so crashes do not excuse a loss. In other queues, each
-dequeue that crashed before the queue was last found empty may have removed one element. If that explains all missing
-elements, the verdict is unknown. With auto_ack, which says that the queue forgets an element once it is sent, the
-verdict is yes with a warning.
+An at-least-once queue must redeliver an element that a crashed dequeue removed, so a crash cannot explain a loss.
+In other queues, each dequeue that crashed before the queue was last found empty may have removed one element. If such
+dequeues can explain all missing elements, the verdict is unknown. With the option `auto_ack`, it is yes with a warning
+instead. That option means that the queue deletes an element as soon as it has sent the element.
 
 A crashed drain that recorded a list has removed those elements, and also counts as one crashed dequeue. A crashed drain
 without a list may have removed any number of elements, so missing elements make the verdict unknown.
@@ -51,7 +51,8 @@ _STATE_DELIVERY = (
 def total_queue(history: History, *, at_least_once: bool = False, auto_ack: bool = False) -> Verdict:
     """Check that each element was dequeued as often as it was enqueued.
 
-    at_least_once: whether an element may be delivered more than once; without auto_ack, any loss is then an anomaly
+    at_least_once: whether an element may be delivered more than once. If this is set and `auto_ack` is not,
+        every lost element is an anomaly
     auto_ack: whether a crashed dequeue may have removed an element permanently
 
     A successful dequeue of nil means that the queue was empty. Raises HistoryError if a drain did not return a list.

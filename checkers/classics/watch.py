@@ -13,7 +13,8 @@ The log consists of all events that were reported to publishers or watchers. Eac
 The checker reports these anomalies:
 
 - skipped-event: a watcher skipped an event that was acknowledged, or that another watcher received.
-- duplicate-event, old-event: an event came twice, or from before the watcher's position.
+- duplicate-event: a watcher received an event twice.
+- old-event: a watcher received an event from before its position.
 - reordered-event: events came out of order, or their positions contradict real time.
 - conflicting-events: two events have the same position.
 - unexpected-event: the event was never published, or its publish failed.

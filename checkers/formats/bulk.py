@@ -1,4 +1,4 @@
-"""Fast ways to make and sort many operations."""
+"""Fast functions that create and sort large numbers of operations."""
 
 from __future__ import annotations
 

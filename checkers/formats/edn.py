@@ -62,8 +62,8 @@ _KEY_TYPES = frozenset({str, int})
 class _Mark:
     """A token that is not a value.
 
-    It is an opening bracket, a closing bracket, a discard of the next value, or a comment or tag to be ignored.
-    An opening bracket also stores its closing bracket, and the namespace of a map's keys.
+    It is a bracket, a comment, a tag, or `#_`, which discards the next value. Comments and tags are ignored.
+    An opening bracket also stores the matching closing bracket and, for a map, the namespace of the keys.
     """
 
     __slots__ = ("closer", "is_list", "kind", "namespace")

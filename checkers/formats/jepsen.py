@@ -5,9 +5,12 @@ History.by_time provides the order by time. facts["lines_back"] then gives the n
 than that of a previous line, and the location of the first such line.
 
 Jepsen's clients may omit a read's value, so a successful read of nil gives no information: facts["nil_reads"] is
-"unrecorded". History.ops excludes the nemesis' operations. facts["nemesis_ops"] counts them, and facts["faults"] gives
-the start and end of each fault (nemesis.py). facts["final_reads"]["ops"] lists the invocations of the reads that are
-marked :final?. facts["unused_fields"] lists the unknown fields of completions that have no value.
+"unrecorded". History.ops excludes the nemesis' operations. The reader also sets these facts:
+
+- facts["nemesis_ops"]: the number of nemesis operations.
+- facts["faults"]: the start and end of each fault (nemesis.py).
+- facts["final_reads"]["ops"]: the invocations of the reads that are marked `:final?`.
+- facts["unused_fields"]: the unknown fields of completions that have no value.
 """
 
 from __future__ import annotations
@@ -204,7 +207,8 @@ class _Operations:
 
     position: the position in the file of the operation's op map, or of its completion if the file has no invocations
     index, time: the :index and :time values as written in the file
-    process:  the process' number in the file. It is negative if the file has no number, or reuses one after an info
+    process:  the process' number in the file. A process gets a negative number instead if the file gives it no number,
+              or if the file reuses its number after an `info`
     ends:     for each row of an invocation, the row of its completion
     renamed:  the file's name for each process with a negative number
     """

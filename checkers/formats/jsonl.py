@@ -87,8 +87,8 @@ def read_pieces(pieces: Iterable[bytes]) -> Table:
 def _unsorted(times: Sequence[int]) -> list[tuple[int, int]]:
     """Return the ranges (start, end) of rows that must be sorted so that all rows are in order of time.
 
-    Each range has later times than all rows before it. The lines of a history are nearly in order, and sorting all of
-    them at once would double the memory.
+    All times in a range are later than the times of the rows before that range. Only these ranges are sorted, because
+    a history is nearly in order already, and sorting all rows at once would double the memory use.
     """
     found: list[tuple[int, int]] = []
     latest = array("q", accumulate(times, max))

@@ -5,8 +5,9 @@ builds a regular expression from the keys of one line, which matches every line 
 It then converts all values of one field together.
 
 `read_op_maps` returns the same result as the full parser (edn.py), or None if the text needs that parser. Each line
-must be exactly one map, so lines can be read independently. The patterns match only single values, and none that could
-be confused with the line's keys (nested maps, strings with escapes). The full parser reads the other lines one by one.
+must be exactly one map, so lines can be read independently. The regular expression matches a single value after each
+key. It does not match nested maps or strings with escapes, whose content could be confused with the line's keys.
+The full parser reads the lines that do not match, one by one.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _MICRO_OPERATIONS = frozenset({"append", "r", "w"})
 
 
 class OpMap(NamedTuple):
-    """The fields of one op map, as the file has them. A missing `value` is ABSENT; other missing fields are None."""
+    """The fields of one op map, as written in the file. A missing `value` is ABSENT; other missing fields are None."""
 
     process: Any
     type: Any

@@ -23,7 +23,7 @@ def joined(
     """Concatenate the columns of all pieces.
 
     numbers:  the indices of the columns to store as arrays, if they contain only integers
-    optional: the indices of the columns that may contain only None. All columns that do so share one list
+    optional: the indices of the columns that may be unused. Those that contain nothing but None share one list
     """
     columns: list[Any] = [array("q") if at in numbers else [] for at in range(width)]
     for piece in pieces:

@@ -1,1 +1,1 @@
-"""Runs the loops of `*_kernels.py` as plain Python, or compiles them."""
+"""Runs kernels, the loops over arrays in the files `*_kernels.py`, either as plain Python or as compiled code."""

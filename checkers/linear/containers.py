@@ -64,7 +64,7 @@ Deadlines = Callable[[Sequence[Operation], Sequence[Held], Sequence[Held], Seque
 def contents(
     operations: Sequence[Operation], put: str, take: str, algorithm: str
 ) -> Contents | Decision | None:
-    """Return when each value was in the queue or stack.
+    """Return the period that each value spent in the queue or stack.
 
     Return a NO decision if a value was removed twice, before its insertion, or without an insertion.
     Return None if the algorithm does not apply, for example because a value was inserted twice.
@@ -177,9 +177,11 @@ def decide(
 ) -> Decision | None:
     """Decide whether a queue or stack history is linearizable, even if some dequeues or pops crashed.
 
-    A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: no such
-    operation took effect, only the necessary ones did, or all did. Return YES if one of these cases is linearizable,
-    NO if the history is invalid whichever values they removed, and otherwise None.
+    A crashed dequeue or pop may have removed any remaining value at any later time. Three cases are tried: no crashed
+    operation took effect, only the necessary ones did, or all did.
+
+    Return YES if one of these cases is linearizable. Return NO if the history is invalid no matter which values the
+    crashed operations removed. Otherwise return None.
     """
     taken, left, empties, spares = found
     none_happened = judge(operations, [*taken, *left], empties)

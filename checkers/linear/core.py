@@ -204,9 +204,11 @@ class _Shrinking:
     def _near(self, whole: _Known, cut_off: _Known, last: int) -> tuple[_Known, set[int]]:
         """Return an invalid set of operations from the end of the invalid prefix `cut_off`, with their dependencies.
 
-        The number of operations is doubled until the set is invalid. If the set stays small, it may be taken from
-        the `whole` history, which also has the results that arrived after the end of the prefix.
-        The first item of the result is the history that the positions refer to.
+        The number of operations is doubled until the set is invalid. At each size, the same operations are also tried
+        in the `whole` history, if they have few dependencies there. That history includes the results that arrived
+        after the end of the prefix.
+
+        The result is a pair: the history that was used (`cut_off` or `whole`), and the positions in that history.
         """
         recent = sorted(range(len(cut_off.at)), key=lambda at: _latest(cut_off.operations[at]), reverse=True)
         size = 1

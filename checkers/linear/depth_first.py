@@ -1,12 +1,14 @@
 """A depth-first search for a linearization of one register's operations.
 
-The search first tries the choices that usually get furthest: the operation that returns next, or an operation that
-writes the value it expects. A compare-and-set is tried before a write, since the write may still be overwritten
-without being read. Crashed operations are tried last, since they may be needed later.
+The search tries the most promising choices first. These are the operation that returns next, and any operation that
+writes the value which the next one expects. A compare-and-set is tried before a write, since the write may still be
+overwritten without being read. Crashed operations are tried last, since they may be needed later.
 
-The search skips a configuration if an earlier one allows all the same continuations, with no more steps. Any order
-that continues the skipped configuration is then found from the earlier one. So if nothing is left to try, no
-linearization exists. `search.py` says when this search is used.
+A configuration is a set of linearized operations together with the resulting state. The search skips configuration B
+if it has already visited a configuration A that can be continued in every way that B can, in no more steps. Any order
+that continues B is then found from A. So if nothing is left to try, no linearization exists.
+
+`search.py` says when this search is used.
 """
 
 from __future__ import annotations

@@ -103,7 +103,8 @@ def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
     """Return whether the stored configuration `row` makes it unnecessary to explore the configuration `here`.
 
     Both must be at the same event, with the same state and the same linearized operations. The result is True if
-    `row` has marked every write that `here` has marked, and has used no more crashed operations of any class.
+    two more conditions hold. Every write that is marked as possibly overwritten in `here` is also marked in `row`.
+    And for each class of equal operations, `row` has used no more crashed operations than `here`.
     """
     needless = here[MARKS] & ~rows[row, MARKS] == 0
     for w in range(COUNTS, spare.size):
@@ -115,7 +116,7 @@ def _needless(here: Any, spare: Any, rows: Any, row: int) -> bool:
 def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: Any) -> bool:
     """Store the current configuration in `rows`, which must have a free row, and return True.
 
-    Return False instead if a stored configuration allows all the same continuations.
+    Return False instead if a stored configuration can be continued in every way that the current one can.
     All values that no remaining operation expects count as the same state.
     """
     state = here[STATE]
@@ -138,12 +139,15 @@ def _remember(values: Any, now: Any, here: Any, spare: Any, rows: Any, heads: An
 
 @leaf
 def _worth(classes: Any, values: Any, now: Any, here: Any, last: int, value: int, bit: int) -> bool:
-    """Return whether writing `value` is useful before the next operation returns. `last` is that operation's class.
+    """Return whether writing `value` is useful before the next operation returns.
+
+    last: the class (group of equal operations) of the operation that returns next
 
     The write is useful if a pending operation expects `value`. It may also be useful if the register already holds
     `value`, because other pending writes can then be placed just before it without being read.
-    A failed compare-and-set accepts every value except one. It makes the write useful only if the next operation to
-    return is a failed compare-and-set or a write of the current value.
+
+    A pending compare-and-set that failed is consistent with every value except one. It makes the write useful only in
+    two cases: the next operation to return is a failed compare-and-set, or it is a write of the current value.
     """
     state, effects = here[STATE], here[EFFECTS]
     if value == state:
@@ -217,10 +221,10 @@ def _best(operations: Any, classes: Any, now: Any, untried: int, returning: int)
 def _next_crashed(
     operations: Any, classes: Any, values: Any, now: Any, here: Any, last: int, begin: int
 ) -> int:
-    """Return the index of the next class that has a crashed operation which may take effect now.
+    """Find the next class (group of equal operations) with a crashed operation that may take effect now.
 
-    The index refers to the LISTED column, and is at least `begin`. Return NONE if there is no such class.
-    A class is skipped while an equal operation that did not crash is pending, because that one is used first.
+    Return its index in the LISTED column, which is at least `begin`. Return NONE if there is no such class.
+    A class is skipped if it has a pending operation that did not crash, because the search uses that operation first.
     """
     for i in range(begin, now[LISTED_COUNT]):
         cls = classes[i, LISTED]

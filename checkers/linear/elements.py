@@ -70,7 +70,10 @@ class Elements(Protocol):
 
 
 class ElementSearch(Search):
-    """A depth-first search over moves. It skips a configuration if an earlier one allows all its continuations."""
+    """A depth-first search for a linearization of a queue or stack.
+
+    It skips configuration B if it has visited a configuration A that can be continued in every way that B can.
+    """
 
     def __init__(self, elements: Elements) -> None:
         super().__init__()

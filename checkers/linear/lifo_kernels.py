@@ -19,13 +19,15 @@ NOTHING = 1 << 62
 def peel(put_invoked: Any, take_returned: Any, ranks: Any, by_rank: Any) -> tuple[Any, int, int]:
     """Find a valid stack order for the puts and takes of n values, by repeatedly removing the outermost value.
 
-    The arguments are int64 arrays. Each value was certainly held from the return of its put to the invocation of its
-    take, and the values are sorted by that return. `ranks` has all these returns, then all these invocations.
-    `by_rank` has the indices that sort `ranks`.
+    The arguments are int64 arrays. A put is a push, and a take is a pop. Each value was certainly on the stack from the
+    return of its put to the invocation of its take. The values are sorted by the return of their put.
+
+    ranks:   the ranks of the returns of all puts, followed by the ranks of the invocations of all takes
+    by_rank: the indices that sort `ranks`
 
     Return (order, low, high). In `order`, i stands for the put of value i, and n + i for its take. If there is a
-    complete order, low is -1. Otherwise `order` is partial, and the values from low to high that are not in it
-    cannot have been on the stack together.
+    complete order, low is -1. Otherwise `order` is partial. The values from `low` to `high` that are missing from
+    `order` then cannot have been on the stack together.
     """
     count = len(put_invoked)
     place = np.empty(2 * count, np.int64)
@@ -135,8 +137,8 @@ def _any_below(tree: Any, low: int, high: int, bound: int) -> int:
 def _cover(place: Any, count: int) -> Any:
     """Build a segment tree that counts the values that are certainly on the stack after each event.
 
-    Each node has the minimum and the maximum below it, and an amount that applies to all of its leaves. A leaf's
-    count is its stored count plus the amounts of all nodes above it.
+    Each node stores the minimum and the maximum count in its subtree, and an increment that applies to all leaves of
+    that subtree. The true count of a leaf is its stored count plus the increments of all its ancestors.
     """
     leaves = _leaves(2 * count)
     cover = np.zeros((3, 2 * leaves), np.int64)

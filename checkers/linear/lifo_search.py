@@ -30,8 +30,8 @@ _NOTHING = -1
 class _Configuration(NamedTuple):
     """A state of the search.
 
-    done:   a mask of the pops that have taken effect, and of the pushes of their elements
-    closed: a mask of the moments at which nothing more can have been pushed
+    done:   a bit mask of the pops that have taken effect, and of the pushes that added the popped elements
+    closed: a bit mask of the moments at which no remaining push may be placed
     now:    the moment of the last pop
     """
 
@@ -41,7 +41,7 @@ class _Configuration(NamedTuple):
 
 
 class _Move(NamedTuple):
-    """An element's push and pop, or a pop that found nothing, with their moments."""
+    """One step of the search: an element's push and pop, or a pop that returned empty. It includes their moments."""
 
     push: int
     pop: int

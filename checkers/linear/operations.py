@@ -38,7 +38,8 @@ class Operation:
     invoked:  the rank of the invocation, which is its position among the object's invocations and returns.
               Ranks are unique, so a precedes b exactly when a.returned < b.invoked
     returned: the rank of the return; NEVER for a crashed call, which is concurrent with all later operations
-    index:    the invocation's Op.index;  completed: the completion's Op.index, if there is a completion
+    index:    the invocation's Op.index
+    completed: the completion's Op.index, if there is a completion
     witness:  the call's index in the system's log, if the call reported one
     called:   the call's name in the history, if `f` would mislead a reader
     """

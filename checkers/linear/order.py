@@ -15,7 +15,8 @@ def explained(problem: Registers, found: Iterable[tuple[int, int]]) -> list[int]
     """Extend the result of the register search to a full linearization, and return the positions of its operations.
 
     `found` lists, in order, the updates whose values other operations saw. Each comes with the rank of the return at
-    which the search chose it. A crashed operation is encoded as -2 minus its class.
+    which the search chose it. A crashed operation is encoded as `-2 - c`, where c is the number of its class (its
+    group of equal operations).
 
     The other operations are inserted as follows. A read goes to the first state that matches its result. A write that
     was never seen goes right before a concurrent write, or to a point where it does not change the value.

@@ -22,7 +22,9 @@ Name = Callable[[Operation, Operation], str]
 
 
 def in_places(operations: Sequence[Operation], places: Sequence[int | None]) -> list[int] | tuple[int, int]:
-    """Return the operations' positions, sorted by `places`, which gives each operation's index in the required order.
+    """Return the positions of the operations, sorted by their places.
+
+    places: for each operation, its index in the required order
 
     Operations whose place is None are left out. Operations with the same place must be valid in any order.
     If the order contradicts real time, return a pair (a, b) instead: a returned before b was invoked, but must come

@@ -15,9 +15,9 @@ _KINDS = {"read": READ, "get": READ, "write": WRITE, "put": WRITE, "cas": CAS, "
 class Registers:
     """One register's operations, encoded as numbers.
 
-    classes: the class of each operation, and the kind and the values a and b of each class. Equal operations share
-             a class; NONE means that the operation does not matter
-    values:  the number of values; 0 is the initial one
+    classes: arrays that group equal operations into classes. They give the class of each operation, or NONE if the
+             search can ignore the operation. They also give each class' kind of operation and its values a and b
+    values:  the number of distinct values. Value 0 is the initial value
     """
 
     def __init__(self, model: Model, operations: Sequence[Operation]) -> None:

@@ -5,8 +5,8 @@ a valid order of the whole history is still valid without the removed operations
 
 - An operation that changes nothing (Model.reads) may always be removed.
 - An operation that writes a value is removed together with every operation that saw this value. Each remaining
-  operation then still has the writer of its value, and no new operation comes between the two. No writer can be
-  removed while an operation remains that may have seen any value.
+  operation then still has the writer of its value, and no new operation comes between the two. If it is unknown
+  which value a remaining operation saw, no writer can be removed.
 - For registers, queues, stacks, sets, locks and kv, that rule is too coarse or not sufficient. These models compute
   the dependencies from the whole history (Model.effects), and identify the surplus crashed operations
   (Model.needless). Each model explains why this is correct.

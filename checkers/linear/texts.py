@@ -1,9 +1,11 @@
-"""A linearizability check for strings with put, append and get, where each written string is recognizable in reads.
+"""A linearizability check for a string with put, append and get. It needs reads that can be split into their writes.
 
-A string that was read reveals the put that it started with, and the order of the appends since. So a put, these
-appends and their reads form a group with a known order (checkers/linear/places.py), and no other operation takes effect
-inside the group. The groups are ordered like the zones of Gibbons and Korach ("Testing Shared Memories", SIAM J.
-Computing 26(4), 1997, §4): group A precedes group B if an operation of A returned before an operation of B was invoked.
+The result of a read then shows which put wrote the start of the string, and in which order the appends followed.
+So that put, these appends and their reads form a group with a known order (checkers/linear/places.py). No other
+operation takes effect inside the group.
+
+The groups are ordered like the zones of Gibbons and Korach ("Testing Shared Memories", SIAM J. Computing 26(4), 1997,
+§4): group A precedes group B if an operation of A returned before an operation of B was invoked.
 """
 
 from __future__ import annotations

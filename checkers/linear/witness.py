@@ -1,15 +1,20 @@
-"""A fast check, on columns, of lists whose appends report the index that they took in one log.
+"""A fast, array-based check of append-only lists whose operations report their index in one shared log.
 
-An operation that reports its log index is its own witness, so the only question is whether the log explains what
-all clients saw. A list's appends are ordered as reads show them; those that no read shows are ordered by their log
-indices. Every read must show a prefix of its list, up to the log index that it reports. No operation may stand
-before one that had returned when it was invoked (Herlihy and Wing, TOPLAS 1990, §2), which a running maximum
-checks. A crashed append stands where a read shows it, or else need not have happened.
+The reported log indices (the "witnesses") give an order of the operations, so no search is needed. The check only
+tests whether this order explains what all clients saw:
 
-A no means only that this log does not explain the history. For clients that never saw a log index, another order may.
+- The appends to a list are in the order that reads show. Appends that no read shows are ordered by log index.
+- Every read must return a prefix of its list, up to the log index that the read reports.
+- If operation A returned before B was invoked, A must come before B (Herlihy and Wing, TOPLAS 1990, §2).
+  A running maximum checks this.
+- If a read shows a crashed append, that read determines the append's position. Otherwise the append need not have
+  happened.
 
-The check takes three passes over the operations, two of them over the contents, and about 80 bytes an append. So a
-history that is larger than memory can be handed over in parts.
+The verdict NO means only that the log order does not explain the history. If the log indices are ignored, another order
+may still explain it.
+
+The check makes three passes over the operations. Two of them also read the contents of the lists. It needs about
+80 bytes of memory per append, so a history that is larger than memory can be passed in parts.
 """
 
 from __future__ import annotations

@@ -76,9 +76,11 @@ class Lists(NamedTuple):
     base:    for each list, the index of its first slot
     known, longest: for each list, the length of its longest read, and the position of that read
     shown:   for each slot, its element, or NONE after the list's last element
-    slots:   one row for each slot up to the end of the longest read. A row has four values. Two are log indices: the
-             highest before the slot, and the lowest at or after the slot. The other two are the earliest return and the
-             latest invocation of the reads that returned exactly the elements before the slot
+    slots:   one row for each slot up to the end of the longest read. A row has four values:
+             - the highest log index before the slot
+             - the lowest log index at or after the slot
+             - the earliest return of the reads that returned exactly the elements before the slot
+             - the latest invocation of the same reads
     """
 
     seen: Any

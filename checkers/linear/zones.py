@@ -67,7 +67,7 @@ class NoOrder(Exception):
 
 
 class Register:
-    """An index of the operations that wrote, read and replaced each value of a register. Raises NoOrder.
+    """An index of the operations that wrote, read and replaced each value of a register. It may raise NoOrder.
 
     The operations form chains. A chain is a write, the reads of its value, the compare-and-set that replaced that
     value, the reads of the new value, and so on. No other update can take effect inside a chain.

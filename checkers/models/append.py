@@ -1,4 +1,4 @@
-"""A log or list that elements are appended to, and that is read whole."""
+"""A model of an append-only list or log. A read returns the whole list."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys that hold texts or other values: get, put, append to a text, and compare-and-set."""
+"""A model of a key-value store, with the operations get, put, compare-and-set, and append (for strings)."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def _effects(operations: Sequence[Operation]) -> list[Effect]:
     """Return the dependencies that say which operations must be removed together when a history is shrunk.
 
     Without appends, the rules for a register apply. With appends, the result of a read is an initial string followed by
-    appended strings. The read then depends on every operation that wrote or appended a substring of it, including
-    the empty string and nil. All other writes must have been overwritten before the read.
+    appended strings. The read then depends on every operation that wrote or appended a substring of that result.
+    The empty string and nil count as substrings. All other writes must have been overwritten before the read.
     """
     if not any(op.f == "append" for op in operations):
         return sources.effects(operations, _produced, _observed)

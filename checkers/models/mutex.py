@@ -67,14 +67,16 @@ def effects(operations: Sequence[Operation]) -> list[Effect]:
     An acquire is removed together with the release that follows it in every linearization, and with all operations
     between the two. All other operations must stay. The rest of this text explains why that is sound.
 
-    The lock is certainly held whenever the completed acquires outnumber the invoked releases by one. At such a moment
-    exactly these operations have taken effect: with one release less or one acquire more, they could not alternate.
+    Consider a moment at which the number of completed acquires is one more than the number of invoked releases.
+    The lock is then certainly held, and exactly these acquires and releases have taken effect. With one release less or
+    one acquire more, acquires and releases could not alternate.
+
     These moments divide the history into sections, which no linearization can interleave. Each section has as many
     releases as acquires, except that the first has one more acquire.
 
-    In a section with a single acquire, the release (if any) comes first and the acquire last. So only whole sections
-    lie between the acquire of one such section and the release of the next. If all of these operations are removed,
-    the remaining acquires and releases still alternate.
+    In a section with a single acquire, the release (if any) comes first and the acquire last. Take the acquire of one
+    such section, and the release of the next such section. Only whole sections lie between the two. If the acquire,
+    the release and those sections are removed, the remaining acquires and releases still alternate.
     """
     effects: list[Effect] = [(None, ())] * len(operations)
     unit: list[int] | None = None

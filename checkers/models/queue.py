@@ -46,8 +46,8 @@ def _effect(operation: Operation, brings: str, has_nil: bool) -> Effect:
 def needless(operations: Sequence[Operation], brings: str = "enqueue") -> Collection[int]:
     """Return the positions of the crashed dequeues or pops that can be dropped without changing the verdict.
 
-    A crashed dequeue or pop can only have removed an element that no completed one returned. So no more of them are
-    needed than there are such elements. The earliest are kept, since they can replace any later ones.
+    A crashed dequeue or pop can only have removed an element that no completed operation returned. If there are n such
+    elements, at most n crashed operations are needed. The earliest n are kept, since they can replace any later ones.
     """
     brought = Counter(op.argument for op in operations if op.f == brings)
     if None in brought:

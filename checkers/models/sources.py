@@ -24,8 +24,8 @@ def effects(
     In a linearization, an operation sees the value of the last write before it, which is called its source. If the
     source stays and other writes are removed, the operation still sees the same value. Which write is the source
     depends on the linearization. But a write cannot be the source if another write ran entirely between it and the
-    operation. A failed cas saw any value but one, so a write of any value may be its source. A crashed write never
-    returns, so it may be the source of any later operation. Crashed writes of one value are removed together.
+    operation. The value that a failed cas saw is unknown, so a write of any value may be its source. A crashed write
+    never returns, so it may be the source of any later operation. Crashed writes of one value are removed together.
 
     An operation without a possible source is a violation. It is kept together with the last write of its value that was
     invoked early enough, or else with the first such write. Otherwise the shrunk history would wrongly suggest that the
@@ -107,8 +107,8 @@ class _InOrder:
 def needless(operations: Sequence[Operation], produces: Produces, observes: Observes) -> Collection[int]:
     """Return the positions of the crashed writes that can be removed without changing the verdict.
 
-    A crashed write is needed only if some operation saw its value. So among equal crashed writes, no more are needed
-    than there are operations that may have seen the value. The earliest are kept, since they can replace later ones.
+    A crashed write is needed only if some operation saw its value. If n operations may have seen a value, at most n
+    crashed writes of that value are needed. The earliest n are kept, since they can replace any later ones.
     """
     seen: Counter[Hashable] = Counter()
     misses = 0

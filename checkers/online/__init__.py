@@ -1,1 +1,1 @@
-"""Judges a run's history while it is written, in memory that does not grow with its length."""
+"""Judges a history while the run is still writing it. Memory use does not grow with the length of the history."""

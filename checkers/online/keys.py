@@ -1,9 +1,9 @@
 """Checks the linearizability of a stream of calls on registers and lists, one key at a time.
 
 A key that has been idle for a while is checked and then retired, which means that it is dropped from memory. Only the
-final state of its linearization and the indices of its calls are kept, on disk. A later read of that state simply
-extends the linearization. After any other call, such as a read that finally shows a timed-out write, all calls of the
-key are loaded and checked again.
+final state of its linearization and the indices of its calls are kept, on disk. If a later read returns that state,
+the read simply extends the linearization. After any other call, all calls of the key are loaded and checked again.
+An example is a read that returns the value of a write that timed out long before.
 
 Keys without a verified linearization stay in memory. At the end, the ordinary checker judges and explains them.
 """

@@ -1,4 +1,4 @@
-"""One pass over a run's history.jsonl, block by block, which may begin while the file still grows."""
+"""Reads a run's history.jsonl in one pass, block by block. Reading may begin while the run still writes the file."""
 
 from __future__ import annotations
 

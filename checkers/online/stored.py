@@ -1,4 +1,4 @@
-"""Access to a history that is left in its file, through a summary (Digest) and an index of its lines."""
+"""Gives access to a history file without loading it, through a summary (Digest) and an index of its lines."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def calls_at(file: Path, folder: Path, pairs: Sequence[Sequence[int]]) -> list[C
 
 
 class StoredOps(Sequence[Op]):
-    """The operations of a History, left in their file. Indexing or iterating loads all of them."""
+    """The operations of a History, loaded lazily from a file. Indexing or iterating loads all of them."""
 
     def __init__(self, file: Path, folder: Path, digest: Digest) -> None:
         self.file, self.folder, self.digest = file, folder, digest

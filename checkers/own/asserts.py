@@ -1,4 +1,4 @@
-"""Runs a user's own check, and turns a failed assert into an anomaly with its operations."""
+"""Runs a user-defined check, and turns a failed assert into an anomaly that lists the operations involved."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The history as a user's own check sees it: a list of operations, each with its argument and its result."""
+"""The form of the history that user-defined checks receive: a list of operations with their arguments and results."""
 
 from __future__ import annotations
 

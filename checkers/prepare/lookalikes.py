@@ -1,4 +1,7 @@
-"""Answers that look like a written value but have another type, as when a client does not parse what it reads."""
+"""Detects results that look like a written value but have another type, such as "1" instead of 1.
+
+This happens if a client does not parse the values that it reads.
+"""
 
 from __future__ import annotations
 

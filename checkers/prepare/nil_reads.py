@@ -1,7 +1,7 @@
 """Handles reads of nil. In Jepsen, nil may mean that the client did not record the value, or that the key was absent.
 
-A file does not say which, so such reads are ignored (formats/jepsen.py). That can hide a lost write. An operation that
-failed because its key did not exist can hide a lost write too, since failed operations are also ignored.
+A file does not say which meaning applies, so such reads are ignored (formats/jepsen.py). That can hide a lost write.
+Failed operations are ignored too, so an operation that failed because its key did not exist can also hide a lost write.
 """
 
 from __future__ import annotations

@@ -34,11 +34,11 @@ def with_arguments(history: History, commands: Collection[str]) -> tuple[History
     commands: the operations that have an argument
 
     Return the new history, and the calls whose argument is still unknown. Such calls may have done anything, so they
-    are removed from the history. If the history is valid without crashed calls, it is valid with them, since they may
-    never have happened. But a history that is invalid without them may be valid with them.
+    are removed from the history. Removing crashed calls cannot hide a violation, since they may never have happened.
+    But it can make a valid history look invalid.
 
-    There is one exception. If a successful call of a function has the argument nil, and no completion of that function
-    supplies another argument, then nil is treated as the real argument.
+    In one case, nil is treated as a real argument and not as a missing one: a successful call of the function has the
+    argument nil, and no completion of that function supplies another argument.
     """
     nils = (history.ops[row] for row in nil_rows(history, "invoke", commands))
     if all(op.process == NEMESIS for op in nils):

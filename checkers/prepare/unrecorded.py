@@ -1,4 +1,4 @@
-"""Histories whose values were not recorded, or were recorded in a field that no reader knows."""
+"""Detects histories whose values were not recorded, or are in a field that the file parsers do not recognize."""
 
 from __future__ import annotations
 

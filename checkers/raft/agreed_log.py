@@ -1,4 +1,4 @@
-"""The committed log, taken from the entries that nodes applied, and its replay.
+"""Rebuilds the committed log from the entries that nodes applied, and replays that log.
 
 The replay is a second, independent implementation of the system's state machine
 (docs/event-log.md: outcomes; Ongaro's thesis, §6.3: sessions).

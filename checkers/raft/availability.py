@@ -1,5 +1,7 @@
-"""Availability: while only a minority of the control-plane nodes is down, and no other fault is active, the
-cluster keeps committing commands: within 5 s if the leader is up, or else within 15 s, after an election.
+"""Checks that the cluster keeps committing commands while a minority of the control-plane nodes is down.
+
+This applies only while no other fault is active. The time limit is 5 s if the leader is up. It is 15 s if the cluster
+must first elect a new leader.
 
 A command counts as acknowledged if its answer names a log index. Commands that a client sends to one fixed
 node are left out, since that node may not be the leader.

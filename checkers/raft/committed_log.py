@@ -1,8 +1,8 @@
-"""Linearizability against the committed log.
+"""Checks linearizability by comparing the operations with the committed log.
 
-Every acknowledged operation names its log index, so its order is known and no search is needed. The checker
-replays the log and compares: operations must follow their real-time order, and each result must be what the
-replay gives at that index (Herlihy and Wing 1990, with the log as the order).
+Every acknowledged operation names its log index, so its order is known and no search is needed. The checker replays
+the log and checks two conditions (Herlihy and Wing 1990). The log order must respect the real-time order of the
+operations. And each operation's result must equal the result of the replay at that index.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Checks elections: each term has at most one leader, and each node votes at most once per term (Raft, §5.2).
 
-Leaders are taken from each node's own event log and from its answers to Status; both are needed.
+The checker needs two sources to find the leaders: each node's event log, and the node's responses to Status requests.
 """
 
 from __future__ import annotations

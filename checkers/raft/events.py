@@ -1,4 +1,4 @@
-"""Nodes' event logs (docs/event-log.md): reading them from disk, and finding what is missing from them."""
+"""Reads the nodes' event logs (docs/event-log.md) from disk, and finds gaps in them."""
 
 from __future__ import annotations
 

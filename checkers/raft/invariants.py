@@ -1,4 +1,4 @@
-"""The violations that the watchdog inside a simulated cluster (checkers/raft/watchdog.py) recorded."""
+"""Reports the violations that were recorded by the watchdog of a simulated cluster (checkers/raft/watchdog.py)."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Recovery: there is a leader within 15 s of the start, of each kill and of each heal; and while no fault is
-active, followers apply each command soon after the leader.
+"""Checks that the cluster recovers quickly, and that followers keep up with the leader.
 
-The proof of a leader is a `commit` event as leader, or an answer to a client.
+The cluster must have a leader within 15 s after it starts, after each kill, and after each heal. While no fault is
+active, followers must apply each command soon after the leader does.
+
+Two things prove that there is a leader: a `commit` event that a node wrote as leader, or a response to a client.
 """
 
 from __future__ import annotations

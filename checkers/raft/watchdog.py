@@ -1,4 +1,4 @@
-"""Raft's safety rules, checked inside a simulated cluster at every event, disks included.
+"""Checks Raft's safety rules at every event of a simulated cluster. The checks include the contents of the disks.
 
 The watchdog compares each node's event log with the synced part of its disk, which is what would remain
 after a power loss. So it finds a bug at the event that causes it, before a client can notice.
@@ -9,19 +9,19 @@ The numbers are sections of Raft's paper.
 - vote-not-durable, ack-not-durable, entries-not-durable: a vote or an acknowledgement leaves a node only after its
   disk has stored it.
 - not-synced: the log's code calls fsync for each file and directory before it treats them as durable.
-- entries-lost: a node that starts again, or shortens its log, has every entry that its disk held; only a leader's
-  entries replace others.
+- entries-lost: after a restart, or after shortening its log, a node still has every entry that its disk held.
+  An entry may be replaced only by an entry from a leader.
 - term-fell, vote-forgotten, two-votes: terms and votes never go back, not even after a restart.
 - term-ignored, old-message-obeyed: a node that receives a message from a later term moves to that term. A message
   from an earlier term changes nothing (5.1).
 - term-without-election: a term begins only when a node starts an election (Raft, 5.2).
-- no-pre-vote, needless-pre-vote: an election needs the support of a majority that hears no leader (Ongaro's
-  dissertation, 9.6).
+- no-pre-vote, needless-pre-vote: an election needs pre-votes from a majority of nodes that do not hear from a leader
+  (Ongaro's dissertation, 9.6).
 - vote-unasked, no-majority: nodes vote for candidates that asked; a leader has the votes of a majority.
-- vote-for-less, vote-refused: a node votes for a candidate only if the candidate's log is up to date, and does so
-  if its vote is free (5.4.1); it supports a pre-vote if it hears no leader.
-- needless-election, election-postponed: only a message of the leader, or a vote that a node grants, postpones its
-  next election (5.2).
+- vote-for-less, vote-refused: a node votes only for a candidate whose log is up to date. It must vote for such a
+  candidate if it has not voted yet (5.4.1). It must grant a pre-vote if it does not hear from a leader.
+- needless-election, election-postponed: a node resets its election timer only when it receives a message from the
+  leader, or grants a vote (5.2).
 - no-election: a node that hears no leader starts an election within its longest timeout (5.2).
 - false-claim: a candidate correctly reports its last log entry (5.4.1). A follower correctly reports its entries and
   where a conflict begins (5.3).
@@ -41,12 +41,12 @@ The numbers are sections of Raft's paper.
 - match-unheard, match-fell: a leader's match index for a follower never exceeds what the follower acknowledged in this
   term, and never decreases.
 - no-own-entry: a leader begins its term with an entry of its own (8).
-- commit-of-earlier-term: only entries of the leader's own term are committed by counting (5.4.2).
+- commit-of-earlier-term: a leader commits entries by counting replicas only if they are from its own term (5.4.2).
 - lost-commit: every later leader has all committed entries.
 - log-mismatch: entries with the same index and term are equal, and so are all entries before them.
 - apply-order, apply-differs, applied-twice: every entry is applied once, in order, with the same outcome on all
   nodes; a retried command takes effect once.
-- wrong-outcome: a session knows which commands are new, repeated or late.
+- wrong-outcome: a client session correctly classifies each command as new, repeated or late.
 - wrong-answer: responses match the applied entries and name the correct leader. A response never says that a command
   in the log had no effect.
 - state-differs: nodes that applied the same entries have the same state. This is checked in each snapshot and at the
@@ -66,13 +66,13 @@ The numbers are sections of Raft's paper.
 - memory-leak: when a run ends, a node keeps in memory only what is still pending.
 - node-died: no node stops with an internal error.
 - no-progress: a healthy majority commits within 6 s (60 s if election timeouts are close together).
-- no-end: time moves on, and no event computes for 10 CPU seconds.
-- message-storm: messages do not multiply: a simulated second has at most 5,000 events, and 50 more for each
-  operation; a snapshot is not sent five times within a second.
+- no-end: simulated time advances, and no event takes 10 seconds of CPU time.
+- message-storm: a simulated second has at most 5,000 events, plus 50 for each operation. A snapshot is not sent five
+  times within a second.
 - silent-worker: a worker sends heartbeats, and soon tries again after a failed one.
 - workers-offline: after the last fault the leader considers every worker online.
-- no-recovery, no-final-reads, not-settled: after the last fault the cluster answers, and all nodes catch up; the
-  message names the node that did not, and its first error.
+- no-recovery, no-final-reads, not-settled: after the last fault, the cluster responds and all nodes catch up.
+  The message names the node that failed to do so, and that node's first error.
 """
 
 from __future__ import annotations
@@ -315,9 +315,10 @@ class Watchdog:
     def sends_match(self, node: str, time_ns: int, term: int, index: int, entry_term: int | None) -> None:
         """Check that acknowledged entries are on the node's own disk when it sends the acknowledgement.
 
-        entry_term: the term of the last acknowledged entry. It is None if the node has since moved to a later term,
-            because its log may have changed. In that case, its disk must at some time have held an entry at `index`
-            from `term` or an earlier term
+        entry_term: the term of the last acknowledged entry, or None if the node has since moved to a later term
+
+        If `entry_term` is None, the node's log may have changed, so a weaker condition is checked. At some time, the
+        node's disk must have held an entry at `index` whose term was at most `term`.
         """
         of = self._nodes[node]
         if entry_term is None:

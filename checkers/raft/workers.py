@@ -1,10 +1,10 @@
-"""Workers: the leader marks a stopped worker offline within 20 s, and online again within 20 s of its return.
+"""Checks that the leader marks a stopped worker offline within 20 s, and online again within 20 s of its return.
 
-A change of leader neither makes a healthy worker offline nor a stopped one online.
-Judged from the recorded answers of the leader's /cluster-state.
+A change of leader must not mark a healthy worker offline, or a stopped worker online. The checker uses the recorded
+responses of the leader's /cluster-state endpoint, and reports these anomalies:
 
-- offline-after-election: a new leader showed a worker as offline that no fault had silenced. This is only a warning
-  if no `boot` event has `shares_silence`.
+- offline-after-election: a new leader showed a worker as offline, although no fault had silenced that worker. If none
+  of the run's `boot` events sets the flag `shares_silence`, this is a warning instead of an anomaly.
 - slow-to-notice: a stopped worker was still online after 20 s, not counting time without a leader.
 - online-while-stopped: a stopped worker was offline and then online again.
 - slow-to-come-back, not-online-at-end: a running worker was still offline after 20 s.
@@ -211,7 +211,9 @@ class _Judge:
             self.unknown.append(f"{said}, but only for {took}")
 
     def _await(self, worker: str, since_ns: int, until_ns: int, *, online: bool, must: bool) -> int:
-        """Return how long it took until a leader reported the worker in the state `online`; 0 if that is unknown.
+        """Return how long it took until a leader reported the worker's expected state; 0 if that is unknown.
+
+        online: whether the expected state is online or offline
 
         The state may have changed at any time between two responses. So the change counts as late only if a response
         after the time limit still shows the old state.

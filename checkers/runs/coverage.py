@@ -7,8 +7,8 @@ The verdict is vacuous in each of these cases:
 - There is no proof that a fault took effect, or the system's own traffic refutes the proof (refuted.py).
 - There is no proof that the two faults of a pair happened in the planned order (pairs.py).
 
-A hunt tracks across its runs which kinds of fault were proven. So it may allow a run with back-to-back faults to
-skip some kinds. A warning then names the skipped faults.
+A hunt (a series of runs) tracks which kinds of fault took effect in any of its runs. So it may allow a single run with
+back-to-back faults to skip some kinds. A warning then names the skipped faults.
 
 The verdict is unknown if a fault was still active at the end, since other checkers assume a healthy system at that
 time. It is also unknown if final reads were not answered, since they are what would reveal lost data.

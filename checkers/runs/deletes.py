@@ -1,4 +1,4 @@
-"""Says what a run assumed about the client's `delete` and `remove`."""
+"""Warnings about how a run used the client's `delete` and `remove` methods."""
 
 from __future__ import annotations
 

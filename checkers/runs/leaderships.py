@@ -1,12 +1,12 @@
 """Detects changes of leader in systems whose nodes report only whether they are the leader.
 
-A node that starts to claim leadership has not always won an election. Its answer may have flickered, it may be a
-deposed leader that does not know it yet, or the answer may come from a peer with stale information. So a claim counts
-as a change of leader only in these cases:
+A node that starts to claim leadership has not always won an election. Its answer may be wrong for a moment. It may be a
+former leader that does not know yet that it was replaced. Or the answer may come from a peer with stale information.
+So a claim counts as a change of leader only in these cases:
 
-- The previous leader makes no claim in the next polls. In addition, it makes none in the current poll, or the new node
-  does not withdraw its own claim.
-- The node has not claimed leadership for some seconds, and does not withdraw this claim in the next poll.
+- The previous leader does not claim leadership in the current poll or in the next polls.
+- The previous leader does not claim leadership in the next polls, and the new node does not withdraw its claim.
+- The new node had not claimed leadership for some seconds, and does not withdraw this claim in the next poll.
 
 A leadership of less than a second may therefore be missed.
 """

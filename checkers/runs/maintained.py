@@ -1,4 +1,4 @@
-"""The maintenance actions of a run that went wrong (nemesis/operator/maintenance.py)."""
+"""Reports the maintenance actions (nemesis/operator/maintenance.py) that went wrong during a run."""
 
 from __future__ import annotations
 

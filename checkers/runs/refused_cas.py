@@ -3,12 +3,13 @@
 A result of False says only that nothing was replaced. The cause may be a conflict or an abort, and in some stores even
 different keys can conflict. So the linearizability check ignores such a cas, and this module judges it afterwards:
 
-- The register held the expected value during the whole cas if one operation showed that value before it and another one
-  after it. This follows because the history is linearizable and each value is written only once. Only nil can return,
-  so for nil there must also be no delete that may have taken effect between the two operations.
-- Such a cas is a violation if nothing can have caused a conflict or an abort, and otherwise a warning. Possible causes
-  are another operation in flight, a fault, and a write to the register with an unknown outcome. Such a write may hold a
-  lock until a later write has succeeded.
+- Suppose one operation showed the expected value before the cas, and another showed it after the cas. The register then
+  held that value during the whole cas, because the history is linearizable and each value is written only once.
+  The exception is nil, which a delete can restore. So if the value is nil, there must also be no delete that may have
+  taken effect between the two operations.
+- Such a cas is reported as a violation if nothing can have caused a conflict or an abort. Otherwise it is reported as a
+  warning. Possible causes are another operation in flight, a fault, and a write to the register with an unknown
+  outcome. Such a write may hold a lock until a later write has succeeded.
 """
 
 from __future__ import annotations

@@ -18,9 +18,10 @@ def under_faults(history: History, *, failed: bool = False) -> tuple[dict[str, A
     """Count the operations that ran during faults, and warn if none of them succeeded.
 
     Return a dict with the counts "faults", "invoked" and "succeeded" (empty without faults), and a list of warnings.
-    An operation counts as invoked if it started during a fault, and as succeeded if it also succeeded during one.
+    "invoked" counts the operations that started during a fault. "succeeded" counts those of them that also succeeded
+    during a fault.
 
-    failed: whether the verdict is no, in which case the warning is not needed
+    failed: whether the history already has a violation. If so, no warning is needed
     """
     faults = _faults(history)
     if not faults:

@@ -29,8 +29,8 @@ class Causes:
     """The causal order of committed transactions, computed with vector clocks.
 
     Writers are grouped into chains, in which each writer causally precedes the next. A vector clock has one entry per
-    chain. A process keeps its chain, and another process may continue it after the first has ended. This keeps the
-    clocks short, although every crashed client continues as a new process.
+    chain. All writers of one process are in the same chain. After a process has ended, another process may reuse its
+    chain. This keeps the vector clocks short, although every crashed client continues as a new process.
     """
 
     def __init__(self, facts: Facts, sessions: Iterable[Step]) -> None:

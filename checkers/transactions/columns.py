@@ -1,4 +1,4 @@
-"""Transactions as columns: flat arrays, without a Python object for a transaction or a micro-operation."""
+"""Stores transactions in flat arrays (columns), instead of one Python object per transaction or micro-operation."""
 
 from __future__ import annotations
 
@@ -38,11 +38,15 @@ class TransactionColumns:
     Keys are numbered from 0. A version is a pair of a key and a value that was written to it or read from it.
     Versions are numbered from 0 across all keys.
 
-    status, process: (n,) OK, INFO or FAIL, and the number of the transaction's process
-    invoked, returned: (n,) positions in the history, all distinct and below `events`. invoked is -1 if the history has
-        only completions, and returned is NEVER for an INFO
+    The shape of each array is given in parentheses.
+
+    status:        (n,) OK, INFO or FAIL
+    process:       (n,) the number of the transaction's process
+    invoked, returned: (n,) positions in the history, all distinct and below `events`. `invoked` is -1 if the history
+        has only completions. `returned` is NEVER if the status is INFO
     first:         (n + 1,) transaction t has the micro-operations first[t] to first[t + 1]
-    f, key:        (m,) READ or WRITE, and the key
+    f:             (m,) READ or WRITE
+    key:           (m,) the key of the micro-operation
     version:       (m,) the version that a WRITE wrote, or that a register's READ returned; -1: the initial value
     element_first: (m + 1,) offsets into `elements`, which has the versions that each READ of a list returned
     index, completed: (n,) Op.index of the invocation and of the completion; -1 where there is none

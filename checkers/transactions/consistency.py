@@ -3,16 +3,16 @@
 After Adya (Weak Consistency, 1999), Bailis et al. (Highly Available Transactions, VLDB 2013), Cerone et al.
 (CONCUR 2015), Daudjee and Salem (VLDB 2006) and Elle (Kingsbury and Alvaro, VLDB 2020, §5).
 
-Under `causal`, a transaction causally precedes the later ones of its process, those that read what it wrote, and
-all that these precede. A history is causal if its committed transactions have one order that meets three
-conditions:
+In the model `causal`, transaction A causally precedes B if B is a later transaction of the same process, or if B read
+a write of A. This relation is transitive. A history is causal if its committed transactions have one order that meets
+three conditions:
 
 - Every transaction comes after those that causally precede it.
 - The versions of every key are in this order. A transaction reads one committed version of each key, and then its
   own writes.
 - No transaction reads a version that is older than a write of that key which causally precedes it.
 
-A read of a list reads from every transaction that appended one of its elements; an append reads nothing. As under
+A read of a list depends on every transaction that appended one of its elements. An append is not a read. As under
 `read-committed`, all reads of a list must be prefixes of one another, so a store that merges concurrent appends
 fails with `incompatible-order`.
 """

@@ -1,4 +1,4 @@
-"""Cycles of transactions, and their names after Adya (Weak Consistency, 1999, §4) and Elle."""
+"""Dependency cycles between transactions. They are named as in Adya (Weak Consistency, 1999, §4) and in Elle."""
 
 from __future__ import annotations
 

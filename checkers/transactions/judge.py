@@ -1,4 +1,4 @@
-"""The verdict on a history of transactions."""
+"""Computes the verdict for a history of transactions."""
 
 from __future__ import annotations
 

@@ -16,7 +16,8 @@ class Step(NamedTuple):
     relation: WW, WR, RW, PROCESS, REALTIME or VIEW (checkers.transactions.codes)
     key:      the key concerned, or -1
     read:     the micro-operation that read the key, or -1
-    since:    the proof of a version order that no read shows directly, as pairs (rejected alternative, resulting cycle)
+    since:    the proof of this dependency, if no read shows it directly. Each item is a pair: an alternative
+              dependency that was ruled out, and the cycle that this alternative would create
     levels:   the decisions of the search that this dependency relies on
     via:      for VIEW, the causal path from `source` to the reader; empty if the reader read directly from `source`
     """
@@ -50,8 +51,9 @@ class Cycle(NamedTuple):
 class Graph:
     """A directed graph that maintains a topological order of its nodes (Pearce and Kelly, 2006).
 
-    Transaction t is represented by the nodes t * width to t * width + width - 1. The nodes from transactions * width on
-    represent points in real time. An edge without a Step does not count toward the length of a path.
+    Each transaction has `width` consecutive nodes, and those of transaction t start at `t * width`. The nodes after
+    the last transaction represent points in real time.
+    An edge without a Step does not count toward the length of a path.
     """
 
     def __init__(self, transactions: int, width: int, moments: int) -> None:

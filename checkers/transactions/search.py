@@ -34,8 +34,9 @@ _READS = 20_000
 class Clash(NamedTuple):
     """A violation of the model in the current order. To avoid it, one of the `alternatives` must hold.
 
-    shown:  the forbidden cycle, as pairs (dependency, index of the alternative that would remove it, or -1).
-            It is empty if the cycle consists only of the last alternative and a path back to its source
+    shown:  the forbidden cycle, as pairs (dependency, index). The index identifies the alternative that would remove
+            the dependency, or is -1 if there is none. `shown` is empty if the cycle consists only of the last
+            alternative and a path back to that alternative's source
     levels: the decisions of the search that the cycle relies on
     """
 
@@ -54,7 +55,8 @@ class Decision(NamedTuple):
 class Search:
     """Looks for an order of the committed transactions, or for proof that there is none.
 
-    With snapshot isolation a transaction has two nodes, its start and its commit; otherwise one.
+    Under snapshot isolation, each transaction has two nodes in the graph: its start and its commit. Under other models,
+    it has one node.
     """
 
     def __init__(self, facts: Facts, left_s: Callable[[], float]) -> None:

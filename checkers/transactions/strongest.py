@@ -41,8 +41,9 @@ class Strongest(NamedTuple):
 def strongest(columns: TransactionColumns, known: Iterable[str], limits: Limits) -> Strongest:
     """Return the strongest consistency models that the history satisfies. Each is proven by a verified order.
 
-    `known` has the kinds of anomalies found so far. Models that forbid one of them are skipped. The other models are
-    checked, strongest first. This is necessary because a check stops at its first anomalies and may miss others.
+    `known` has the kinds of anomalies found so far. Models that forbid one of them are skipped. The other models must
+    still be checked, because `known` may be incomplete: a check stops at the first anomalies that it finds. The
+    strongest models are checked first.
     """
     found = {kind for kind in known if kind in ANOMALIES}
     names = [name for name in MODELS if name not in _SYNONYMS]

@@ -1,4 +1,4 @@
-"""Explains a violation for any model: names the first operation that cannot be linearized.
+"""Explains a violation of any model by naming the first operation that cannot be linearized.
 
 The explanation also lists the states that the object may have been in at that time.
 """

@@ -51,8 +51,8 @@ class _Appended:
 class Values:
     """An index of the values that the operations on one register wrote and observed.
 
-    In the model `kv`, nil and "" are the same value, and appends may build a string. Appends can have built a string
-    only if it ends with an appended part. No conclusions are drawn about strings with such an ending.
+    In the model `kv`, nil and "" are the same value. That model also has appends. If a string ends with the argument
+    of an append, it may be the result of appends, so this class draws no conclusions about that string.
     """
 
     def __init__(self, scene: Scene) -> None:
@@ -277,8 +277,8 @@ class _Stay:
 def _overlapping(values: Values) -> Iterator[Told]:
     """Yield a contradiction where the register must have held two values at once.
 
-    These are Gibbons and Korach's zones (1997): a value that was written only once was held from the first return
-    to the last invocation of the operations that wrote or saw it.
+    This uses the zones of Gibbons and Korach (1997). Take a value that was written only once, and all operations that
+    wrote or saw it. The register held that value from their first return to their last invocation.
     """
     concerned = {values.seen(op) for op in values.observers} | {
         values.left(op) for op in values.core if values.changes(op)
