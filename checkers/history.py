@@ -236,7 +236,10 @@ def _complete(invoke: Op, op: Op) -> None:
     if op.f != invoke.f:
         raise HistoryError(f"op {op.index}: completes {op.f}, but op {invoke.index} invoked {invoke.f}")
     if op.time_ns < invoke.time_ns:
-        raise HistoryError(f"op {op.index}: ends before op {invoke.index} began; one clock must time both")
+        raise HistoryError(
+            f"op {op.index}: its time is earlier than that of its invocation (op {invoke.index});"
+            " take both times from the same clock"
+        )
 
 
 def _windows(ops: list[Op]) -> list[FaultWindow]:
@@ -254,7 +257,7 @@ def _windows(ops: list[Op]) -> list[FaultWindow]:
         stage = (action, op.type != "invoke")
         if stage in seen:
             raise HistoryError(
-                f"op {op.index}: step {value['step']} has a second {action}, after that of op"
+                f"op {op.index}: step {value['step']} has a second {action}; the first one is op"
                 f" {seen[stage].index}"
             )
         if stage[1] and (action, False) not in seen:

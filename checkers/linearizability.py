@@ -205,7 +205,7 @@ def starting_at(model: Model, initial: Any) -> Model:
         if model.step is not register.step:
             hint = "; judge gets and puts as cas-register" if model.name == "kv" else ""
             raise HistoryError(
-                f"a {model.name} cannot start from an unknown value, only a register can{hint}"
+                f"the `{model.name}` model cannot start from an unknown value; only a register can{hint}"
             )
         return replace(model, initial=Unwritten(), step=register.step_from_unknown, algorithms=())
     if type(model.initial) is int and type(initial) is not int:

@@ -496,7 +496,7 @@ def _acknowledged(call: Call) -> Iterator[tuple[Any, Any, int | None]]:
         if asked is not None and [key, value] not in asked:
             raise HistoryError(
                 f"op {done.index}: reports a send of {value!r:.60},"
-                f" which its invocation (op {call.invoke.index}) had not asked for"
+                f" but its invocation (op {call.invoke.index}) has no such send"
             )
         yield key, value, offset
 

@@ -106,7 +106,7 @@ class _Log:
     def __init__(self, publishes: Sequence[Call]) -> None:
         self.publishes = {identity(call.invoke.value): call for call in publishes}
         if len(self.publishes) < len(publishes):
-            raise HistoryError("an element was published twice; the model watch needs unique elements")
+            raise HistoryError("an element was published twice; the `watch` model needs unique elements")
         self.events: dict[int, _Event] = {}
         self.anomalies: list[Anomaly] = []
         self.positions: list[int] = []

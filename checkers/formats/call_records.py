@@ -103,7 +103,9 @@ def _operations(records: Records, locate: Callable[[int], str]) -> Iterator[tupl
             _KINDS[plain(fields.pop("kind"))],
         )
         if (name in called) == (kind == "call"):
-            raise HistoryError(f"{locate(number)}: Id {shown(name)} needs one call and then one return")
+            raise HistoryError(
+                f"{locate(number)}: the events with Id {shown(name)} must be one call and then one return"
+            )
         time = fields.get("time", at)
         if kind == "call":
             called[name] = number, fields | {"input": value, "call": time}
@@ -131,9 +133,7 @@ def _op_maps(record: dict[str, Any]) -> tuple[OpMap, OpMap]:
     """Return an operation's invocation and its completion. Raises ValueError."""
     began, ended = time_of(record.get("call")), time_of(record.get("return"))
     if began is None:
-        raise ValueError(
-            "the record has no time of the call; expected a record with Input, Call, Output and Return"
-        )
+        raise ValueError("the record has no call time; expected a record with Input, Call, Output and Return")
     if plain(record.get("type")) in _STATUS:
         record["status"] = record.pop("type")
     asked = record | _nested(record, "input", _INPUT)
@@ -176,7 +176,7 @@ def _outcome(f: str, argument: Any, answer: dict[str, Any]) -> dict[str, Any]:
         return {"type": "ok", "value": None}
     if refused:
         raise ValueError(
-            f"{f} with Ok false is ambiguous; add Found false if the key was missing,"
+            f"{f} with Ok=false is ambiguous; add Found=false if the key was missing,"
             " or set Status to fail or unknown"
         )
     if f in _QUERIES and not answer.keys() & {"value", "output"}:

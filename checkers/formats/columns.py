@@ -204,7 +204,9 @@ def load_columns(folder: Path) -> Columns:
     for name, lowest in (("type", 0), ("f", 0), ("node", -1)):
         column = columns[name]
         if count and not (lowest <= column.min() and column.max() < len(names[name])):
-            raise HistoryError(f"{folder}: a column points outside its dictionary in columns.json ({name})")
+            raise HistoryError(
+                f"{folder}: the column `{name}` has a number that is not in its dictionary in columns.json"
+            )
     columns |= {
         name: Texts(folder / f"{name}.blob", _read_array(folder / f"{name}.offsets.bin", "<i8", count + 1))
         for name in _TEXTS

@@ -364,7 +364,7 @@ def _f_of(value: Any) -> str:
     """Infer a missing `f` from an op map's value: "txn" for a transaction. Raises ValueError for any other value."""
     if is_transaction(value):
         return TRANSACTION
-    raise ValueError("f nil; expected the operation's name")
+    raise ValueError("f is nil; expected the operation's name")
 
 
 def _with_invocations(position: Iterable[int], maps: Columns) -> tuple[list[int], Columns]:

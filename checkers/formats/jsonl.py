@@ -64,7 +64,7 @@ def read_text(text: str, path: Path, order: str | None = None) -> History:
     """Parse `text`, the content of the file `path`, into a History. Raises the same errors as `read_ops`."""
     if order == "lines":
         raise HistoryError(
-            f"{path}: the operations of this format are in order of time_ns, not of their lines; omit --order"
+            f"{path}: in this format, operations are always ordered by time_ns, not by line; omit --order"
         )
     return History(_ops(text.encode(), path))
 

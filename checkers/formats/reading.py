@@ -162,7 +162,9 @@ def _read_folder(path: Path, format: str | None, order: Order | None, compact: b
 
     columns = next((each for each in (path, path / "columns") if (each / "columns.json").is_file()), None)
     if columns is not None and order == "lines":
-        raise HistoryError(f"{path}: a run's operations are in order of time_ns, not of lines; omit --order")
+        raise HistoryError(
+            f"{path}: a run's operations are always ordered by time_ns, not by line; omit --order"
+        )
     if format is None and columns == path:
         return History(read_columns(path))
     if format is None and columns is not None:
@@ -200,7 +202,7 @@ def _unpacked(file: io.BufferedReader[Any], path: Path) -> bytes:
         with gzip.open(file) as unpacked:
             return _all_of(unpacked, path)
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise HistoryError(f"{path}: not a whole gzip file ({error})") from None
+        raise HistoryError(f"{path}: the gzip file is truncated or damaged ({error})") from None
 
 
 def _all_of(file: io.BufferedIOBase, path: Path) -> bytes:

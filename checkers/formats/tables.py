@@ -50,7 +50,9 @@ def read_table(text: str, path: Path, order: Order | None = None) -> History:
             f"{path}: no header in the first {HEADER_LINES} lines; expected process,type,f,value"
         )
     if "type" not in header.fields and not {"call", "return"} <= {*header.fields}:
-        raise HistoryError(f"{path}:{header.line}: expected a column type, or the columns start and end")
+        raise HistoryError(
+            f"{path}:{header.line}: expected a column named `type`, or columns named `start` and `end`"
+        )
     named = [field for field in header.fields if field]
     if len({*map(str.lower, named)}) < len(named):
         raise HistoryError(f"{path}:{header.line}: two columns have the same name; remove or rename one")

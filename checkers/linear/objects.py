@@ -373,7 +373,7 @@ def _argument(model: Model, f: str, invoked: Any) -> Hashable:
         return None
     if f in _PAIRS and model.functions:
         if not _is_pair(invoked):
-            raise ValueError(f"{f} of {shown(invoked)}; expected [expected, new]")
+            raise ValueError(f"{f} has the value {shown(invoked)}; expected a pair [old value, new value]")
         return frozen(invoked)
     if model.name in _NUMBERS:
         return _number(f, invoked)
@@ -395,7 +395,7 @@ def _result(model: Model, f: str, argument: Any, completed: Any) -> Any:
     if f == "fetch-add":
         return (argument, _number(f, told))
     if not isinstance(told, bool):
-        raise ValueError(f"contains answered {shown(completed)}; expected true or false")
+        raise ValueError(f"`contains` returned {shown(completed)}; expected true or false")
     return (argument, told)
 
 
@@ -408,11 +408,13 @@ def _seen(name: str, completed: Any) -> Any:
     if name not in ("append", "set"):
         return frozen(completed)
     if not isinstance(completed, (list, tuple)):
-        raise ValueError(f"read answered {shown(completed)}; expected a list of elements")
+        raise ValueError(f"a read returned {shown(completed)}; expected a list of elements")
     elements = cast("tuple[Hashable, ...]", frozen(completed))
     if name == "append":
         if not is_list(completed):
-            raise ValueError(f"read answered the set {completed!r:.60}, which has no order; expected a list")
+            raise ValueError(
+                f"a read returned the set {completed!r:.60}, which has no order; expected a list"
+            )
         return elements
     members = frozenset(elements)
     # No set has an element twice, so no state equals such a list.

@@ -82,7 +82,9 @@ def _event(event: Any, node: str, boot: int) -> Event:
         raise ValueError(f"an event of unknown kind {event.get('event')!r}; expected {', '.join(_FIELDS)}")
     for name, kind in fields.items():
         if name not in event or not isinstance(event[name], kind):
-            raise ValueError(f"{name} of a {event['event']} event is missing or has the wrong type")
+            raise ValueError(
+                f"the field `{name}` of a `{event['event']}` event is missing or has the wrong type"
+            )
     return event
 
 

@@ -69,7 +69,7 @@ def _run(c: TransactionColumns, order: Sequence[tuple[int, bool]], *, alone: boo
     for t, committed in order:
         if not committed:
             if alone and snapshots:
-                raise WrongOrderError(f"{named(c, t)} starts before another has committed")
+                raise WrongOrderError(f"{named(c, t)} starts before the previous transaction has committed")
             snapshots[t] = now
             continue
         if t not in snapshots:
@@ -241,7 +241,7 @@ class _Versions:
         if model.includes("read-atomic") and any(
             each.key == read.key and each.seen != read.seen for each in reads
         ):
-            raise WrongOrderError(f"{named(c, t)} saw two states of one key")
+            raise WrongOrderError(f"{named(c, t)} saw two different versions of the same key")
         if model.includes("monotonic-atomic-view"):
             for other in reads:
                 if other.seen and (model.includes("read-atomic") or other.op < read.op):
@@ -251,7 +251,7 @@ class _Versions:
                             f"{named(c, t)} saw one write of a transaction, but missed another of its writes"
                         )
         if model.includes("consistent-view") and missed != t and self._follows(t, missed):
-            raise WrongOrderError(f"{named(c, t)} missed a write that came before what it saw")
+            raise WrongOrderError(f"{named(c, t)} missed a write of a transaction that it depends on")
 
     def _follows(self, t: int, missed: int) -> bool:
         """Return whether a path of ww and wr dependencies leads from the transaction `missed` to transaction `t`."""

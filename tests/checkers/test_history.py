@@ -58,7 +58,10 @@ def test_at_equal_times_invocations_come_first() -> None:
             "op 2: process 7 continued after op 1 ended with type info",
         ),
         ([op(0, 1, 7, "invoke"), op(1, 2, 7, "ok", "read")], "op 1: completes read, but op 0 invoked append"),
-        ([op(0, 5, 7, "invoke"), op(1, 4, 7, "ok")], "op 1: ends before op 0 began"),
+        (
+            [op(0, 5, 7, "invoke"), op(1, 4, 7, "ok")],
+            "op 1: its time is earlier than that of its invocation (op 0)",
+        ),
         (
             [op(0, 1, 7, "invoke"), op(1, 2, 7, "done")],
             "op 1: type 'done'; expected invoke, ok, fail or info",

@@ -129,7 +129,7 @@ def test_equal_records_cannot_be_told_apart() -> None:
         ((0, "send", [["send", 0, 1]], [["send", 0, 1]]), r"a send returned 1; expected \[offset, value\]"),
         (
             (0, "send", [["send", 0, 1]], [["send", 0, [0, 2]]]),
-            r"op 1: reports a send of 2, which its invocation \(op 0\) had not asked for",
+            r"op 1: reports a send of 2, but its invocation \(op 0\) has no such send",
         ),
         ((0, "poll", [["poll"]], [["poll", {0: [1]}]]), r"poll returned 1; expected \[offset, value\]"),
         ((0, "poll", [["pull"]], [["pull"]]), "expected a list of"),

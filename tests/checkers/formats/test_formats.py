@@ -254,7 +254,7 @@ def test_transactions_need_neither_f_nor_process_nor_invocations(tmp_path: Path)
         ("{:process 0 :type :done :f :read}", ":1:1: type 'done'; expected invoke, ok, fail, info"),
         ("{:process 0 :f :read}", ":1:1: type nil"),
         ("{:process 1.5 :type :ok :f :read}", ":1:1: process 1.5; expected a number or a name"),
-        ("{:process 0 :type :invoke :value 1}", ":1:1: f nil"),
+        ("{:process 0 :type :invoke :value 1}", ":1:1: f is nil"),
         ("[[1 2]]", ":1:2: expected an operation's map"),
         (
             "{:process 0 :type :invoke :f :read :time 5}{:process 0 :type :ok :f :read :time 4}",
@@ -396,8 +396,8 @@ def test_columns_are_arrays_of_numbers(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("file", "change", "complaint"),
     [
-        ("f.bin", lambda raw: b"\x09\x00" + raw[2:], "a column points outside its dictionary"),
-        ("node.bin", lambda raw: b"\xf0\xff" + raw[2:], "a column points outside its dictionary"),
+        ("f.bin", lambda raw: b"\x09\x00" + raw[2:], "has a number that is not in its dictionary"),
+        ("node.bin", lambda raw: b"\xf0\xff" + raw[2:], "has a number that is not in its dictionary"),
         ("value.blob", lambda raw: raw[:-1], "does not match its offsets"),
         ("value.blob", lambda raw: b"," * len(raw), "does not have valid JSON at its offsets"),
         ("value.offsets.bin", lambda raw: raw[:8] + b"\xff" * 8 + raw[16:], "does not match its offsets"),

@@ -128,7 +128,7 @@ def test_a_header_that_says_something_else_is_refused(
 def test_a_number_one_beyond_its_dictionary_is_refused(tmp_path: Path, column: str, raw: bytes) -> None:
     write_columns(tmp_path, RECORDED[:1])
     (tmp_path / column).write_bytes(raw)
-    assert "a column points outside its dictionary" in refusal(lambda: read_columns(tmp_path))
+    assert "has a number that is not in its dictionary" in refusal(lambda: read_columns(tmp_path))
     (tmp_path / column).write_bytes(raw * 2)
     assert "bytes; expected" in refusal(lambda: read_columns(tmp_path))
 
@@ -265,8 +265,8 @@ def test_the_first_characters_of_a_file(tmp_path: Path) -> None:
         (EDN.encode("utf-16-le").join((b"\xff\xfe", b"x")), f":1:{len(EDN) + 1}: not text in UTF-16"),
         (EDN.encode("utf-16-be").join((b"\xfe\xff", b"x")), f":1:{len(EDN) + 1}: not text in UTF-16"),
         (b"", ": an empty file"),
-        (gzip.compress(EDN.encode())[:-1], ": not a whole gzip file"),
-        (gzip.compress(EDN.encode())[:10] + b"\xff" * 20, ": not a whole gzip file"),
+        (gzip.compress(EDN.encode())[:-1], ": the gzip file is truncated or damaged"),
+        (gzip.compress(EDN.encode())[:10] + b"\xff" * 20, ": the gzip file is truncated or damaged"),
     ):
         path.write_bytes(raw)
         assert refusal(lambda: read_history(path)).removeprefix(str(path)).startswith(complaint)

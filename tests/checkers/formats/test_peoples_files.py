@@ -166,7 +166,7 @@ def test_events_are_paired_by_their_ids(read):
     [
         ("type,f,value\ninvoke,cas,[1,2]", ":2: more cells"),
         ('type,f,value\n\ninvoke,write,"1\nok,write,1', ":3: not a row"),
-        ("process,f,value\n1,read,2", "a column type"),
+        ("process,f,value\n1,read,2", "a column named `type`"),
         ("type,f,value\ninvoke,write,#REF!", "a spreadsheet's error"),
         ('{"value": NaN}\n{}', ":1: not a line of JSON"),
         ("type,f,value,Value\n", "same name"),
@@ -177,7 +177,7 @@ def test_events_are_paired_by_their_ids(read):
         (json.dumps(call(1, 1, 2)), "expected the name"),
         (json.dumps(call("get", 3, 2)), "before its call"),
         (json.dumps(call("get", 1, 2, {"Data": 1})), "a field 'data'"),
-        (json.dumps(call("get", 1, 2, {"Ok": False})), "Ok false"),
+        (json.dumps(call("get", 1, 2, {"Ok": False})), "Ok=false"),
         ('{"Kind": true, "Id": 1}', "one call and then one return"),
     ],
 )

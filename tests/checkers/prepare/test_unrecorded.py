@@ -83,7 +83,7 @@ def test_a_no_names_a_field_that_may_explain_it(read):
 
 
 def test_a_first_row_without_its_start_is_told_as_such(read):
-    with pytest.raises(HistoryError, match=":2: the record has no time of the call"):
+    with pytest.raises(HistoryError, match=":2: the record has no call time"):
         read("client,op,value,start,end\n1,put,5,,2\n")
 
 

@@ -52,7 +52,7 @@ def test_a_last_line_cut_short_is_left_out_at_every_byte(tmp_path: Path) -> None
         ({"boot": 3}, "boot 3, does not belong in the log of n1, boot 1"),
         ({"seq": None}, "seq is missing"),
         ({"event": "dream"}, "unknown kind 'dream'"),
-        ({"term": "one"}, "term of a term event"),
+        ({"term": "one"}, "the field `term` of a `term` event"),
     ],
 )
 def test_a_line_that_is_no_event_is_named(tmp_path: Path, change: dict[str, Any], complaint: str) -> None:

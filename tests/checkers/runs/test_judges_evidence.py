@@ -121,7 +121,9 @@ def test_a_process_does_one_thing_after_the_other() -> None:
     assert refusal(begun, done, Op(2, 3, 0, "ok", "a", 1)).endswith("without having invoked it")
     assert refusal(begun, Op(1, 2, 0, "what", "a", 1)).startswith("op 1: type 'what'")  # type: ignore[arg-type]
     assert refusal(begun, Op(1, 2, 0, "ok", "b", 1)) == "op 1: completes b, but op 0 invoked a"
-    assert refusal(begun, Op(1, 0, 0, "ok", "a", 1)).startswith("op 1: ends before op 0 began")
+    assert refusal(begun, Op(1, 0, 0, "ok", "a", 1)).startswith(
+        "op 1: its time is earlier than that of its invocation (op 0)"
+    )
     assert len(list(History([begun, Op(1, 1, 0, "ok", "a", 1)]).calls())) == 1
     again = Op(2, 3, 0, "invoke", "a", 2)
     assert len(list(History([begun, Op(1, 2, 0, "fail", "a", 1), again]).calls())) == 2
