@@ -95,7 +95,8 @@ class Turns:
         if is_away and first.target.startswith(JUMP) and pair not in self._were_set_back:
             self._were_set_back.add(pair)
             options = {**first.options, "jump_ms": -self._rng.randint(*BACK_MS)}
-            halves[0] = replace(halves[0], inject=replace(first, options=options), earliest_s=PAST_S)
+            back = replace(first, target=f"{JUMP}leader", options=options)  # the leader holds the leases
+            halves[0] = replace(halves[0], inject=back, earliest_s=PAST_S)
         return halves
 
 
