@@ -93,8 +93,8 @@ OUTAGE_SHARE = 0.8
 LARGEST_SHARE = 1 / 9
 # The share of the runs that get each of a hot key, large values and a quiet time; and one in so many has many keys.
 SHAPE_SHARE, MANY_KEYS_EVERY = 0.15, 12
-# Many keys are dear. They wait until each fault has had a turn, but for at most this share of the hunt.
-KEYS_WAIT = 0.25
+# Many keys are dear. They wait until each fault has had a turn, or until only so much time is left.
+KEYS_LAST_S = 65.0
 # So many keys reach one given slot of a thousand in 98% of the runs.
 KEYS, VALUE_BYTES, QUIET_S, STRETCH = 4000, (5_000, 70_000), 5.0, 3.0
 
@@ -288,8 +288,7 @@ class Chooser:
         """Return whether time is so short that trying every kind of fault is possible only with broad runs alone."""
         due = {fault: nodes for fault, nodes in reversed(self._mixable(possible)) if self._is_due(fault)}
         needed_s = sum(self._cost_s(*it) for it in due.items() if it[0] not in self._halves)
-        left_s = most_s * (1 + len(self._running))
-        return left_s / LOAD_PER_OVERHEAD < needed_s <= left_s
+        return most_s / LOAD_PER_OVERHEAD < needed_s <= most_s * (1 + len(self._running))
 
     def _owed(self, possible: Sequence[tuple[str, int]]) -> list[tuple[str, int]]:
         """Return (fault, node count) for each fault that the user named and that still has to be tried."""
@@ -380,8 +379,7 @@ class Chooser:
         """Return a run that injects many kinds of fault one after another, or None if no two can share a run."""
         mixable = self._mixable(possible)
         due = [nodes for fault, nodes in mixable if self._is_due(fault)]
-        has_waited = most_s < (1 - KEYS_WAIT) * self._space.options.time_s
-        if self._keys_are_due(most_s) and has_waited and not self._is_last_call(possible, most_s):
+        if self._keys_are_due(most_s) and most_s < KEYS_LAST_S and not self._is_last_call(possible, most_s):
             tried = [it for it in mixable if not self._is_due(it[0])]
             mixable, due = (tried, []) if tried else (mixable, due)
         if not mixable:
