@@ -40,7 +40,7 @@ ROOT = Path(__file__).parents[1]
 BUILD = ROOT / "build" / "recall"
 BASELINE = "48d5406"
 BREADTH_VERSION, BREADTH_TIME = "etcd-3.4.23", "3m"
-# The hunt is tuned only with seeds below 100.
+# Tune the hunt with seeds below 100, so that these stay a test.
 SEEDS = (101, 102, 103)
 _INTERRUPTED = threading.Event()
 
