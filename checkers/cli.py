@@ -263,7 +263,7 @@ def judge_options(model: str | Model, options: argparse.Namespace) -> dict[str, 
 
 
 def with_unused(verdict: Verdict, options: argparse.Namespace) -> Verdict:
-    """Return the verdict with a warning added for each search option that was given to a checker without a search."""
+    """Return the verdict. If its checker does not search, add a warning for each search option that was given."""
     from crosswind.checkers.classics import CLASSICS
 
     given = {"--time-limit/--budget": options.budget, "--certificate": options.certificate or None}

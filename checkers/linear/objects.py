@@ -265,7 +265,7 @@ def _expect_one_name(model: Model, calls: Iterable[Call], keyed: bool) -> None:
             if first.value != call.invoke.value:
                 raise HistoryError(
                     f"op {call.invoke.index}: {call.invoke.f} of {shown(call.invoke.value)},"
-                    f" but op {first.index} has {shown(first.value)}; a {model.name} is one lock."
+                    f" but op {first.index} has {shown(first.value)}; the {model.name} model has only one lock."
                     " For several locks, write each value as [name, nil];"
                     " do not put the lock's owner in the value"
                 )

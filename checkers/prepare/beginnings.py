@@ -71,7 +71,7 @@ def expect_keys(initial: Any, keys: Iterable[Any]) -> None:
     """Raise HistoryError if `initial` gives states per key, but the history has none of these keys."""
     if type(initial) is dict and initial and initial.keys().isdisjoint(map(str, keys)):
         raise HistoryError(
-            f"the history has no key {next(iter(initial))}; an initial state that is an object must map the"
+            f"the history has no key {next(iter(initial))}; an initial state that is a JSON object must map the"
             " history's keys to their states"
         )
 

@@ -82,7 +82,7 @@ class AroundLoad:
                 load.besides += [partial(rereads.at_pauses, node) for node in served] * SPARE_CLIENTS
 
     async def catch_up(self) -> None:
-        """Wait, up to a deadline, until every node serves each recovered workload again."""
+        """Wait, up to a deadline, until every node serves again. Skip workloads with no write after the faults."""
         await _all(call.after() for load, call in self._calls.items() if load.recovered)
 
     async def end(self) -> RunFacts:

@@ -1,6 +1,6 @@
 """Decides the order of the trials, and confirms their failures.
 
-A trial runs the scenario with a fault, and then without a fault. It then waits until every regular exchange recurs.
+A trial runs the scenario with a fault, and then without a fault. It then waits until each periodic call recurs.
 The next fault is injected only after that, because a new fault could hide the damage from the previous one.
 For example, a crash would restart a broken process.
 

@@ -141,7 +141,8 @@ class Plan:
             given = "--back-to-back" if self.back_to_back else "--rate=auto"
             given = f"--nemesis={','.join(self.turns)}" if self.turns else given
             raise PlanError(
-                f"{given}: the orchestrator does not have this option; name a system with --system"
+                f"{given}: the orchestrator does not have this option. It is the default system;"
+                " name another with --system"
             )
         object.__setattr__(self, "network", self.subject.network(self))
         self.subject.check(self)
@@ -482,7 +483,7 @@ class Planner(Protocol):
         """Return {node: role}. Raises PlanError for a number of nodes that the system cannot have."""
 
     def network(self, plan: Plan) -> str | None:
-        """Return "hosts", "proxies" or "ssh"; None if the plan's cluster leaves no choice. Raises PlanError."""
+        """Return the kind of network ("hosts", "proxies" or "ssh"), or None if it is fixed. Raises PlanError."""
         if plan.ssh is not None:
             raise PlanError(
                 f"--ssh={plan.ssh}: the orchestrator runs only on this machine; name a system with --system"

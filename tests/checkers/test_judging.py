@@ -178,7 +178,7 @@ def test_answers(model: str, calls: Any, valid: Validity) -> None:
             "mutex",
             [("acquire", "x"), ("acquire", "y")],
             None,
-            "op 2: acquire of y, but op 0 has x; a mutex is one lock",
+            "op 2: acquire of y, but op 0 has x; the mutex model has only one lock",
         ),
         (
             "register",
@@ -273,7 +273,7 @@ def test_each_key_may_begin_with_something_else(model: str, initial: Any, looks:
     assert judge(run, model, initial=initial, keyed=True).valid is YES
     assert judge(run, model, initial=initial | {"a": [1] if model == "set-final" else 1}).valid is NO
     with pytest.raises(
-        HistoryError, match="the history has no key q; an initial state that is an object must map"
+        HistoryError, match="the history has no key q; an initial state that is a JSON object must map"
     ):
         judge(run, model, initial={"q": initial["a"]})
 

@@ -34,7 +34,7 @@ def command(program: Sequence[str], *, as_child: bool = True) -> list[str]:
 
 
 def is_inside() -> bool:
-    """Return whether this process is on a clients' host, so that it may change the network and /etc/hosts."""
+    """Return whether this process runs on the clients' virtual host. Only there may it change the network."""
     try:
         with HOSTS.open(errors="replace") as file:
             return file.readline() == _heading()
