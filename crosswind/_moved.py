@@ -123,7 +123,7 @@ MOVED = {
             "harness.hunt._released": """harness.hunt.choice:INCLUDED harness.hunt.choice:WITHOUT_PEERS
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
-                harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS""",
+                harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT""",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()
