@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from crosswind._polling import until
 from crosswind.checkers import CHECKERS
 from crosswind.checkers.history import History
 from crosswind.checkers.judging import judge
@@ -40,8 +41,13 @@ async def carried_out(plans: Sequence[Plan], folder: Path, length_s: float) -> d
         recorder, stop = Recorder(), asyncio.Event()
         load = Load(plan, system.workload(plan.workload, None), cluster, recorder)
         await load.rehearse(10)
-        asyncio.get_running_loop().call_later(length_s, stop.set)
-        await load.run(stop)
+        # On a busy machine, the time alone may give too few operations for a bug to show.
+        enough = recorder.counts.total() + plan.least_rate * length_s
+        loading = asyncio.create_task(load.run(stop))
+        await asyncio.sleep(length_s)
+        await until(lambda: recorder.counts.total() >= enough or loading.done(), 30, 0.02)
+        stop.set()
+        await loading
         wanted, answered = await load.final_reads(10)
         assert answered == wanted
         return History(ops=recorder.ops)
