@@ -157,7 +157,7 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
             os.fsdecode(directory.encode().decode("unicode_escape").encode("latin-1"))
         )  # \\040: a space
         is_ours = uid == 0 or f",user_id={uid}," in options
-        if kind == KIND and is_ours and not lives(path):
+        if kind == KIND and is_ours and not lives(path) and not _is_served(path):
             way: Way = Direct(private=False) if uid == 0 else Helped()
             try:
                 way.unmount(path)
@@ -167,6 +167,18 @@ def remove_dead(lives: Callable[[Path], bool]) -> list[Path]:
                 raise
             removed.append(path)
     return removed
+
+
+def _is_served(directory: Path) -> bool:
+    """Return whether a process answers the kernel's requests for this disk.
+
+    The disk's control socket cannot tell, since it refuses callers in other network namespaces. For another user's
+    disk, the kernel returns zeros without asking the process.
+    """
+    try:
+        return os.statvfs(directory).f_namemax > 0
+    except OSError as error:
+        return error.errno == errno.EIO  # only a process gives this answer
 
 
 def enter_new_namespaces() -> None:
