@@ -1,18 +1,22 @@
 """Reads that wait at a paused node show a leader that answers before it learns of the failover."""
 
 import asyncio
+from pathlib import Path
 from random import Random
 
 import pytest
 
+import crosswind
 from crosswind.checkers.history import History
 from crosswind.checkers.linearizability import linearizability
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.clients import rereads
 from crosswind.harness.clients.roll_call import RollCall
 from crosswind.nemesis.in_force import in_force
+from crosswind.reports.stored.record import load
 from crosswind.workloads import WORKLOADS
 from tests.clusters.user.test_client_threads import Rig
+from tests.systems.stores.described import Quorum
 
 
 class Cluster:
@@ -36,9 +40,9 @@ def test_a_read_of_the_newest_write_waits_at_the_paused_node(is_stale, monkeypat
         return values.get(key)
 
     async def run():
-        load, stop, (old, new, *_) = rig.load, asyncio.Event(), workload.keys.live
-        reader = rereads.Rereads(load, workload, RollCall(load, "ab", "ab", 1, None), cluster)
-        async with asyncio.timeout(60), asyncio.TaskGroup() as group, load.caller("a") as caller:
+        work, stop, (old, new, *_) = rig.load, asyncio.Event(), workload.keys.live
+        reader = rereads.Rereads(work, workload, RollCall(work, "ab", "ab", 1, None), cluster)
+        async with asyncio.timeout(60), asyncio.TaskGroup() as group, work.caller("a") as caller:
             await caller.ask(*workload.write_of(old, Random(1)))
             group.create_task(reader.at_pauses("b", stop))
             assert await asked.get() == old  # it opens the connection
@@ -61,3 +65,16 @@ def test_each_workload_knows_the_key_of_its_write(name):
     workload = WORKLOADS[name]()
     key = workload.keys.live[-1]
     assert workload.key_of(workload.recorded(workload.write_of(key, Random(1))[1])) == key
+
+
+@pytest.mark.slow
+def test_a_run_with_pauses_has_such_reads(tmp_path, monkeypatch):
+    """Neither of two clients is pinned, so only the spare ones ask for a certain node."""
+    monkeypatch.chdir(tmp_path)
+    crosswind.run(
+        Quorum, "register", "pause:node-1", concurrency=2, time_limit_s=8, seed=1, network="proxies"
+    )
+    run = load(Path("reports/runs/latest").resolve())
+    pauses = [(it.injected_ns, it.heal_ns) for it in run.history.faults()]
+    asked = [op for op in run.history.ops if (op.type, op.f, op.node) == ("invoke", "read", "node-1")]
+    assert any(since < op.time_ns < until for op in asked for since, until in pauses)

@@ -123,6 +123,8 @@ def test_clusters_that_keep_each_other_from_starting_run_one_at_a_time():
     machine = Machine()
     summary = machine.hunt(lambda it, _: machine.running and Outcome(it, "no", "in use", "start", EXIT), 120)
     assert summary.conclusion[0] == "yes" and summary.warnings == [DISTURBED]
+    doubted = [it for it in summary.outcomes if it.doubted]
+    assert max(it.at_s - it.took_s for it in doubted) < min(it.at_s for it in doubted)
     repeated_s = min(it.at_s - it.took_s for it in summary.outcomes if it.attempt.rechecks)
     assert max(machine.counts[round(repeated_s / TICK_S) :]) == 1
 
