@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from itertools import product
 
-from crosswind.harness.hunt.space import Space
+from crosswind.harness.hunt.space import ALL_PAIRS, Space
 from crosswind.nemesis.disk.crash_points.tally import FIRST_START
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports.account import Account, Effect
@@ -21,6 +21,7 @@ from crosswind.reports.hunt.units import (
     DELETES,
     FAILOVERS,
     FAULTS,
+    KINDS_OF_RUN,
     NODES,
     PAIRS,
     POINTS,
@@ -111,7 +112,7 @@ def _enter_pairs(account: Account, space: Space, outcomes: Sequence[Outcome]) ->
     for pair in (it for ways in space.pairs.values() for it in ways):
         account.leave_out(PAIRS, f"{pair.first} then {pair.second}", reasons.get(pair[:2], NOT_DRAWN))
     for word, why in space.unwanted_pairs.items():
-        account.leave_out(PAIRS, word, why)
+        account.leave_out(KINDS_OF_RUN if word == ALL_PAIRS else PAIRS, word, why)
     for pair in sorted(proven):
         account.tried(PAIRS, f"{pair.first} then {pair.second}")
     for pair in space.asked_pairs:

@@ -10,7 +10,7 @@ from crosswind.reports.hunt.journal import Outcome
 
 WORKLOADS, FAULTS, NODES = "workloads", "kinds of fault", "node counts"
 SHAPES, DELETES = "shapes", "kinds of delete"
-PAIRS = "ordered pairs"
+PAIRS, KINDS_OF_RUN = "ordered pairs", "kinds of run"
 COMBINATIONS, POINTS, FAILOVERS, RUNS = "combinations", "crash points", "failovers", "runs"
 
 
