@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.harness.scripted import App
+from crosswind.reports.account import Effect
 
 
 class Answer(StrEnum):
@@ -42,10 +43,12 @@ class Action:
 
     perform: a function that performs the action once. Two threads may call it at the same time.
         If there is no reply within `Rules.timeout_s`, it returns `Answer.NONE`
+    former_names: what earlier releases called the action, so that their names in `known` still match
     """
 
     name: str
     perform: Callable[[App], Reply]
+    former_names: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +59,10 @@ class Case:
     sessions: the tables that are known to hold sessions, regardless of their names
     if_shared: run the race only if earlier cases have shown that both actions change the same table
     is_named: whether the user selected this case from a recording
+    is_likely: whether the first round of the search includes the case
+    locate:   a function that replays actions to find the state from which the case starts. It gets the `Bench` when
+              the case is due, and returns the case to try, with the same name. It may raise `LeftOut`
+    variant:  tells apart cases of the same actions, such as "after one run". The names of findings do not have it
     """
 
     actions: tuple[Action, ...]
@@ -63,10 +70,25 @@ class Case:
     sessions: frozenset[str] = frozenset()
     if_shared: bool = False
     is_named: bool = False
+    is_likely: bool = True
+    locate: Callable[[Any], Case] | None = None
+    variant: str = ""
 
     @property
     def name(self) -> str:
         return "+".join(it.name for it in self.actions)
+
+    @property
+    def title(self) -> str:
+        return f"{self.name}, {self.variant}" if self.variant else self.name
+
+
+class LeftOut(Exception):
+    """A case gets no trials. The message says why, and `effect` says what that means for the verdict."""
+
+    def __init__(self, reason: str, effect: Effect = Effect.INCOMPLETE) -> None:
+        super().__init__(reason)
+        self.effect = effect
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -27,7 +27,7 @@ from crosswind.harness.explore.arguments import (
 )
 from crosswind.harness.explore.ending import reporting, search_within
 from crosswind.harness.explore.jobs import Jobs, count_jobs
-from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, Rules
 from crosswind.harness.explore.judgement.learning import NotJudged
 from crosswind.harness.explore.judgement.own_files import MOST_ENTRIES, written_since
 from crosswind.harness.explore.judgement.runner import CaseRunner
@@ -178,7 +178,7 @@ def in_turn(cases: Sequence[Case], limits: Limits) -> list[Case]:
 
     def turn(case: Case) -> tuple[bool, bool, int, bool]:
         is_race, place = len(case.actions) > 1, max(names.index(it.name) for it in case.actions)
-        return case.if_shared, is_race and limits.has_time_limit, place, not is_race
+        return case.if_shared or not case.is_likely, is_race and limits.has_time_limit, place, not is_race
 
     return sorted(cases, key=turn)
 
@@ -208,14 +208,14 @@ class _Search:
         runner.cases = [it for it in in_turn(cases, self.limits) if len(it.actions) in sizes]
         for case in runner.cases:
             is_extra = result.is_recorded and len(case.actions) > 1 and not case.is_named
-            result.account.add(CASES, case.name, effect=Effect.INCOMPLETE if is_extra else Effect.UNKNOWN)
+            result.account.add(CASES, case.title, effect=Effect.INCOMPLETE if is_extra else Effect.UNKNOWN)
         try:
             with closing(self.jobs):
                 self.jobs.start(job_count if any(len(it.actions) == 1 for it in runner.cases) else 1)
                 for place, case in enumerate(runner.cases):
                     runner.place = place
                     if self._is_needless(case):
-                        result.account.leave_out(CASES, case.name, _NOT_SHARED, Effect.NONE)
+                        result.account.leave_out(CASES, case.title, _NOT_SHARED, Effect.NONE)
                     else:
                         self._explore(case)
                 self.jobs.finish()
@@ -251,15 +251,20 @@ class _Search:
 
     def _explore(self, case: Case) -> None:
         runner, whole, is_race = self.runner, self.result, len(case.actions) > 1
-        entry = CaseResult(case.name, [it.name for it in case.actions])
+        entry = CaseResult(case.title, [it.name for it in case.actions])
         result = Exploration(
-            whole.system, case.name, False, self.command(case), whole.seed, whole.allow_gaps,
+            whole.system, case.title, False, self.command(case), whole.seed, whole.allow_gaps,
             allowed_links=whole.allowed_links, blocking_links=whole.blocking_links,
             switches=self.switches if is_race else None,
         )  # fmt: skip
         with closing(CaseProgress(result, whole, self.limits, runner)) as progress:
             progress.doing("learning what it does without faults")
             runner.ensure_cluster()
+            try:
+                runner.locate()
+            except LeftOut as reason:
+                whole.account.leave_out(CASES, case.title, str(reason), reason.effect)
+                return
             whole.cases.append(entry)
             try:
                 began_s = time.time()
@@ -304,7 +309,7 @@ class _Search:
                     else str(error).partition("\n")[0]
                 )
                 entry.validity = error.validity if isinstance(error, NotJudged) else Validity.UNKNOWN
-            whole.account.tried(CASES, case.name)
+            whole.account.tried(CASES, case.title)
             progress.say(case_line(entry))
 
     def _merge(self, result: Exploration, entry: CaseResult) -> None:

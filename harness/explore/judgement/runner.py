@@ -73,13 +73,21 @@ class CaseRunner(Runner):
         self._look_for_strangers(closely=True)
         self.bench = Bench(self._app, self.rules, self._traffic, self._stack)
         self._expected, self._runs = {}, Runs()
+        self._located: dict[int, Case] = {}
+
+    def locate(self) -> Case:
+        """Return the current case, with the state from which it starts on this cluster. Raises LeftOut."""
+        if self.place not in self._located:
+            case = self.cases[self.place]
+            self._located[self.place] = case.locate(self.bench) if case.locate else case
+        return self._located[self.place]
 
     @property
     def expected(self) -> Expected:
         """Return what the current case does without faults. Raises NotJudged."""
         self.ensure_cluster()
         if self.place not in self._expected:
-            self._expected[self.place] = Expected(self.bench, self.cases[self.place], self._runs)
+            self._expected[self.place] = Expected(self.bench, self.locate(), self._runs)
             self._look_for_strangers(closely=False)
         return self._expected[self.place]
 
