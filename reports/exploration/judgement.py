@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
 from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
 from crosswind.reports.account import Effect
-from crosswind.reports.exploration import race_text, text
+from crosswind.reports.exploration import text
 from crosswind.reports.exploration.finding import Finding
+from crosswind.reports.exploration.finding_text import finding_lines
 from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
@@ -24,11 +24,10 @@ from crosswind.reports.exploration.result import (
     Outcome,
     Trial,
 )
-from crosswind.reports.words import OUTCOME, shorten, visible
+from crosswind.reports.words import OUTCOME, visible
 
 # The unit in the account of a recording that has failed or is empty. No consent to gaps lets that pass.
 RECORDINGS = "recordings"
-_MOST_ROWS, _MOST_STEPS = 6, 24
 # The arguments that the reasons for gaps name, and their flags.
 _FLAGS = {
     r"time_limit_s=(\S+)": r"--time-limit \1s",
@@ -181,49 +180,6 @@ def case_line(case: CaseResult) -> str:
     return f"{case.name}: {count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
 
 
-def finding_lines(result: Judgement, finding: Finding) -> list[str]:
-    """Format a finding as lines: the wrong rows, the exchanges that led to it, and the command that reproduces it."""
-    lines = []
-    for row in finding.rows[:_MOST_ROWS]:
-        lines += [
-            row.said,
-            f"  found     {shorten(row.found, 300)}",
-            f"  expected  {shorten(row.expected, 300)}",
-        ]
-    if finding.rows[_MOST_ROWS:]:
-        lines.append(f"and {len(finding.rows) - _MOST_ROWS} more")
-    trial = result.first_trial(finding)
-    lines += ["", *(race_text.step_lines(trial) if trial.steps else _exchanges(trial)), ""]
-    lines += [finding.hint] if finding.hint else []
-    if others := len(finding.trials) - 1:
-        lines.append(f"Also in {count(others, 'other trial')}.")
-    lines += [f"Name:   {finding.name}", f"Repeat: {finding.command}"]
-    return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
-
-
-def _exchanges(trial: Trial) -> list[str]:
-    """Return a line for each exchange around the fault."""
-    faults = {it.exchange: it.fault for it in trial.messages if it.fault}
-    last = {it.exchange: it for it in trial.messages}
-    # What comes again and again is a poll or a timer, and would hide the rest.
-    counts = Counter((it.source, it.label) for it in last.values())
-    shown = [
-        it
-        for it in last.values()
-        if it.exchange in faults
-        or not (it.routine or it.is_repeat or (counts[it.source, it.label] > 4 and it.source != "client"))
-    ]
-    struck = next((at for at, it in enumerate(shown) if it.exchange in faults), 0)
-    start = max(0, struck - _MOST_STEPS // 2)
-    width = max((len(it.source + it.target) + 4 for it in shown), default=0)
-    lines = [
-        f"    {f'{it.source} -> {it.target}':{width}}  {it.label}"
-        + (f"   <- {faults[it.exchange]}" if it.exchange in faults else "")
-        for it in shown[start : start + _MOST_STEPS]
-    ]
-    return [*(["    ..."] if start else []), *lines, *(["    ..."] if shown[start + _MOST_STEPS :] else [])]
-
-
 def merged(result: Judgement) -> list[str]:
     """Return sentences that say how many cases were skipped as unnecessary, and why."""
     sizes: dict[tuple[str, str], int] = {}
@@ -250,7 +206,11 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
 
     names_flags: whether the text refers to options by their command-line flags
     """
-    lines = [it for finding in result.new_findings for it in ("", *finding_lines(result, finding))]
+    lines = [
+        it
+        for finding in result.new_findings
+        for it in ("", *finding_lines(finding, result.first_trial(finding)))
+    ]
     sections = {
         "Known": [f"{it.name}: {it.sentence}" for it in result.findings if it.is_known],
         "Not confirmed": [f"{it.case}: {text.line(it)}" for it in result.having(Outcome.FLAKY)],
