@@ -54,6 +54,16 @@ MOVED = {
         for folder, modules in _FOLDERS.items()
         for module in modules.split()
     },
+    **{
+        f"harness.explore.{module}": f"harness.explore.{folder}.{module}"
+        for folder, modules in {
+            "faults": "explorer later points priority recovery",
+            "races": "orders timers",
+            "running": "attempt client_errors evidence runner scenario standby survey traffic",
+            "search": "arguments ending jobs progress stopping",
+        }.items()
+        for module in modules.split()
+    },
     "clusters.any_system": "clusters.user.backends.local",
     "clusters.carrier": "clusters.orchestrator.client_runner",
     "clusters.compose_file": "clusters.user.backends.compose",
@@ -104,7 +114,7 @@ MOVED = {
     "clusters.user.running": "clusters.user.backends.running",
     "harness.around_load": "harness.clients.load_phases",
     "harness.claims": "harness.adapters.capabilities",
-    "harness.explore.excuses": "harness.explore.client_errors",
+    "harness.explore.excuses": "harness.explore.running.client_errors",
     "harness.hunt.doubt": "harness.hunt.stalls",
     "harness.inside": "harness.on_hosts",
     "harness.ways": "harness.adapters.fault_matrix",
@@ -124,6 +134,8 @@ MOVED = {
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
                 harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT""",
+            "harness.explore.races.source": """harness.explore.races:ATTEMPTS harness.explore.races:OrderedScenario
+                harness.explore.races:RaceExplorer""",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()

@@ -20,7 +20,17 @@ from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.arguments import (
+from crosswind.harness.explore.disk.command import Command
+from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
+from crosswind.harness.explore.faults.explorer import Explorer
+from crosswind.harness.explore.faults.points import AT_DISK, Selection, fault_names
+from crosswind.harness.explore.judgement.actions import Rules
+from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.scenarios import cases_of
+from crosswind.harness.explore.races.source import OrderedScenario, RaceExplorer
+from crosswind.harness.explore.running.runner import Runner
+from crosswind.harness.explore.running.scenario import Scenario
+from crosswind.harness.explore.search.arguments import (
     check_times,
     limits_of,
     links_of,
@@ -29,19 +39,9 @@ from crosswind.harness.explore.arguments import (
     print_services,
     why_one_cluster,
 )
-from crosswind.harness.explore.disk.command import Command
-from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
-from crosswind.harness.explore.ending import reporting, search_within
-from crosswind.harness.explore.explorer import Explorer
-from crosswind.harness.explore.jobs import count_jobs
-from crosswind.harness.explore.judgement.actions import Rules
-from crosswind.harness.explore.judgement.api import explore_cases
-from crosswind.harness.explore.judgement.scenarios import cases_of
-from crosswind.harness.explore.points import AT_DISK, Selection, fault_names
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.races import OrderedScenario, RaceExplorer
-from crosswind.harness.explore.runner import Runner
-from crosswind.harness.explore.scenario import Scenario
+from crosswind.harness.explore.search.ending import reporting, search_within
+from crosswind.harness.explore.search.jobs import count_jobs
+from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.spelling import spell
 from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt

@@ -27,11 +27,11 @@ from crosswind.harness.explore.disk.outside import written_outside
 from crosswind.harness.explore.disk.search import Search
 from crosswind.harness.explore.disk.servers import Servers
 from crosswind.harness.explore.disk.subject import Crash, Refused, Subject, limit_notes
-from crosswind.harness.explore.evidence import FAILURES, describe, log_lines
-from crosswind.harness.explore.points import Selection
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.runner import PATIENCE_S, FailsWithoutFault
-from crosswind.harness.explore.scenario import Scenario, new_key
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.running.evidence import FAILURES, describe, log_lines
+from crosswind.harness.explore.running.runner import PATIENCE_S, FailsWithoutFault
+from crosswind.harness.explore.running.scenario import Scenario, new_key
+from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.scripted.clusters import maker, system_of
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (

@@ -17,7 +17,15 @@ from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike
 from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.arguments import (
+from crosswind.harness.explore.faults.points import ALL, Selection, fault_names
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, Rules
+from crosswind.harness.explore.judgement.learning import NotJudged
+from crosswind.harness.explore.judgement.own_files import MOST_ENTRIES, written_since
+from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.searches import CaseProgress, FaultSearch, RaceSearch
+from crosswind.harness.explore.running.runner import FailsWithoutFault
+from crosswind.harness.explore.running.survey import note_strangers
+from crosswind.harness.explore.search.arguments import (
     check_times,
     limits_of,
     links_of,
@@ -25,19 +33,11 @@ from crosswind.harness.explore.arguments import (
     network_of,
     why_one_cluster,
 )
-from crosswind.harness.explore.ending import reporting, search_within
-from crosswind.harness.explore.jobs import Jobs, count_jobs
-from crosswind.harness.explore.judgement.actions import Case, LeftOut, Rules
-from crosswind.harness.explore.judgement.learning import NotJudged
-from crosswind.harness.explore.judgement.own_files import MOST_ENTRIES, written_since
-from crosswind.harness.explore.judgement.runner import CaseRunner
-from crosswind.harness.explore.judgement.searches import CaseProgress, FaultSearch, RaceSearch
-from crosswind.harness.explore.points import ALL, Selection, fault_names
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.runner import FailsWithoutFault
+from crosswind.harness.explore.search.ending import reporting, search_within
+from crosswind.harness.explore.search.jobs import Jobs, count_jobs
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.explore.state import StoreError, Stores, gaps_of
-from crosswind.harness.explore.stopping import Limits
-from crosswind.harness.explore.survey import note_strangers
 from crosswind.harness.scripted import App, Crashed, start
 from crosswind.harness.scripted.clusters import links_to_decrypt
 from crosswind.reports.account import Account, Effect

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules, folder
 from crosswind.harness.explore.judgement.replies import with_status
+from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Masks, Snapshot, State, Stores, View, stores_of
-from crosswind.harness.explore.traffic import Traffic
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message

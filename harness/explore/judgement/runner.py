@@ -9,18 +9,18 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from concurrent.futures import Future, wait
 from typing import Any
 
-from crosswind.harness.explore.evidence import log_lines
+from crosswind.harness.explore.faults.recovery import Call
 from crosswind.harness.explore.judgement.actions import Answer, Case, Reply, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged, Runs
 from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.judgement.serial import Race
-from crosswind.harness.explore.races import OrderedScenario
-from crosswind.harness.explore.recovery import Call
-from crosswind.harness.explore.runner import Runner
-from crosswind.harness.explore.scenario import Stuck
-from crosswind.harness.explore.traffic import Traffic
+from crosswind.harness.explore.races.source import OrderedScenario
+from crosswind.harness.explore.running.evidence import log_lines
+from crosswind.harness.explore.running.runner import Runner
+from crosswind.harness.explore.running.scenario import Stuck
+from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.scripted import App, Crashed, NoEffect
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT

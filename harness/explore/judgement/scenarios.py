@@ -7,11 +7,12 @@ import inspect
 import json
 from collections.abc import Callable, Sequence
 
-from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.evidence import FAILURES
-from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.explore.points import fault_names
 from crosswind.harness.explore.scenario import expect_function
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.scripted import App
 from crosswind.reports.exploration.order import RACE
 

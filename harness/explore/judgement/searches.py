@@ -6,15 +6,15 @@ import sys
 import time
 from collections.abc import Callable, Collection, Sequence
 
-from crosswind.harness.explore.attempt import Attempt
-from crosswind.harness.explore.explorer import Explorer
-from crosswind.harness.explore.jobs import Jobs
+from crosswind.harness.explore.faults.explorer import Explorer
+from crosswind.harness.explore.faults.points import Selection, name_of
 from crosswind.harness.explore.judgement.runner import SILENCES, CaseRunner
-from crosswind.harness.explore.points import Selection, name_of
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.races import RaceExplorer
-from crosswind.harness.explore.stopping import Limits
-from crosswind.harness.explore.survey import survey
+from crosswind.harness.explore.races.source import RaceExplorer
+from crosswind.harness.explore.running.attempt import Attempt
+from crosswind.harness.explore.running.survey import survey
+from crosswind.harness.explore.search.jobs import Jobs
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.status_line import StatusLine
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Effect

@@ -17,9 +17,10 @@ import redis.asyncio
 
 import crosswind
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, runner
-from crosswind.harness.explore.evidence import describe
-from crosswind.harness.explore.scenario import is_connection_error
+from crosswind.harness.explore import ExplorationFailed, IncompleteExploration
+from crosswind.harness.explore.running import runner
+from crosswind.harness.explore.running.evidence import describe
+from crosswind.harness.explore.running.scenario import is_connection_error
 from crosswind.harness.explore.spelling import spell
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.diagram import diagram

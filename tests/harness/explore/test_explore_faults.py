@@ -15,7 +15,8 @@ import redis
 import crosswind
 from crosswind.clusters.proxies.exchanges import InFlight, Parser
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore import ExplorationFailed, IncompleteExploration, runner
+from crosswind.harness.explore import ExplorationFailed, IncompleteExploration
+from crosswind.harness.explore.running import runner
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import PAIRS
 from tests.harness.explore import explored as programs

@@ -10,8 +10,8 @@ import pytest
 import redis
 
 import crosswind
-from crosswind.harness.explore import runner
-from crosswind.harness.explore.points import Selection
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.running import runner
 from crosswind.reports.account import Account
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import ASSUMPTIONS, FAULTS, Point

@@ -6,12 +6,12 @@ from http.client import HTTPConnection
 
 import pytest
 import redis
+from crosswind.harness.explore.stopping import Limits, Stopped
 
 import crosswind
 from crosswind import Rules, Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
 from crosswind.harness.explore.judgement.api import explore_cases
-from crosswind.harness.explore.stopping import Limits, Stopped
 
 pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")]
 ENV = {"DB": "{db}", "BANK": "{bank}", "HOST": "{listen.host}", "PORT": "{listen.port}"}

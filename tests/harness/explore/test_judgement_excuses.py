@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
+from crosswind.harness.explore.stopping import Limits, Stopped, note_stop
 
 from crosswind import Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules
@@ -16,7 +17,6 @@ from crosswind.harness.explore.judgement.runner import CaseRunner
 from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
-from crosswind.harness.explore.stopping import Limits, Stopped, note_stop
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, summary
 from crosswind.reports.exploration.page import write_report

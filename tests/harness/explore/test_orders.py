@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from crosswind.clusters.proxies.exchanges.sql import calls_own_function
-from crosswind.harness.explore.orders import Order, Orders
+from crosswind.harness.explore.races.orders import Order, Orders
 from crosswind.harness.scripted.schedule import NAMES, Choice, Schedule, Stage, Trace
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order

@@ -6,8 +6,8 @@ from itertools import product
 from random import Random
 
 from crosswind.clusters.proxies.polls import Polls
-from crosswind.harness.explore.points import AT_SIDES, Selection, name_of
-from crosswind.harness.explore.recovery import added_by_recovery
+from crosswind.harness.explore.faults.points import AT_SIDES, Selection, name_of
+from crosswind.harness.explore.faults.recovery import added_by_recovery
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.result import FAULTS, PAIRS, Exploration, Message, Outcome, Point, Trial

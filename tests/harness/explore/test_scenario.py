@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from crosswind.harness.explore.scenario import Scenario
+from crosswind.harness.explore.running.scenario import Scenario
 
 
 def test_ctrl_c_while_it_closes_leaves_no_thread(monkeypatch):

@@ -17,10 +17,10 @@ import pytest
 import crosswind
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore import attempt, runner
-from crosswind.harness.explore.points import Selection
-from crosswind.harness.explore.priority import likely_first
-from crosswind.harness.explore.recovery import after_the_fault
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.faults.priority import likely_first
+from crosswind.harness.explore.faults.recovery import after_the_fault
+from crosswind.harness.explore.running import attempt, runner
 from crosswind.reports.account import Account
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.grouping import grouped_failures
@@ -256,7 +256,7 @@ def test_nothing_is_left_after_a_signal_and_ctrl_c_prints_the_summary(tmp_path, 
 def test_an_interrupted_job_never_returns_into_the_test():
     program = """
 import os
-from crosswind.harness.explore import jobs
+from crosswind.harness.explore.search import jobs
 
 def interrupted(*_):
     raise KeyboardInterrupt

@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 import crosswind
-from crosswind.harness.explore.standby import Standby, early_roles
+from crosswind.harness.explore.running.standby import Standby, early_roles
 
 
 class OwnStart(crosswind.Postgres):

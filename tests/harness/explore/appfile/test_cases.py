@@ -2,6 +2,8 @@
 
 from datetime import UTC, datetime
 
+from crosswind.harness.explore.stopping import Limits
+
 from crosswind import Rules
 from crosswind.harness.explore.appfile.cases import Chooser
 from crosswind.harness.explore.appfile.file import read
@@ -11,7 +13,6 @@ from crosswind.harness.explore.appfile.search import _of_commands
 from crosswind.harness.explore.appfile.shell import Shell
 from crosswind.harness.explore.judgement.api import in_turn
 from crosswind.harness.explore.state import Change
-from crosswind.harness.explore.stopping import Limits
 from crosswind.reports.account import Account
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from enum import IntEnum
 
-from crosswind.harness.explore.points import Name, name_of
+from crosswind.harness.explore.faults.points import Name, name_of
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message, Point
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from crosswind.clusters.proxies.link_names import expect_roles, parse_links
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.points import unnamed_links
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.runner import Runner
+from crosswind.harness.explore.faults.points import unnamed_links
+from crosswind.harness.explore.running.runner import Runner
+from crosswind.harness.explore.search.progress import Progress
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Trial

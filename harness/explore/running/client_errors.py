@@ -15,7 +15,7 @@ import re
 import traceback
 from collections.abc import Sequence
 
-from crosswind.harness.explore.scenario import is_connection_error
+from crosswind.harness.explore.running.scenario import is_connection_error
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message, Point
 

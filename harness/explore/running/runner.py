@@ -11,13 +11,13 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.taps import LATE_S
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.client_errors import reached_client
-from crosswind.harness.explore.evidence import FAILURES, describe, log_lines
-from crosswind.harness.explore.points import Name, name_of
-from crosswind.harness.explore.recovery import Call, calls_in
-from crosswind.harness.explore.scenario import Scenario
-from crosswind.harness.explore.standby import Standby
-from crosswind.harness.explore.traffic import Traffic
+from crosswind.harness.explore.faults.points import Name, name_of
+from crosswind.harness.explore.faults.recovery import Call, calls_in
+from crosswind.harness.explore.running.client_errors import reached_client
+from crosswind.harness.explore.running.evidence import FAILURES, describe, log_lines
+from crosswind.harness.explore.running.scenario import Scenario
+from crosswind.harness.explore.running.standby import Standby
+from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT

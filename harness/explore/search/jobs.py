@@ -21,9 +21,9 @@ from typing import NoReturn
 from crosswind.clusters.machine import scratch
 from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, read_machine
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.attempt import Attempt, attempt
-from crosswind.harness.explore.recovery import Call
-from crosswind.harness.explore.runner import Runner
+from crosswind.harness.explore.faults.recovery import Call
+from crosswind.harness.explore.running.attempt import Attempt, attempt
+from crosswind.harness.explore.running.runner import Runner
 from crosswind.reports.exploration.result import Point
 
 MOST_JOBS, MOST_AUTOMATIC = 32, 8

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from crosswind.harness.explore.scenario import Stuck
+from crosswind.harness.explore.running.scenario import Stuck
 from crosswind.reports import words
 from crosswind.reports.exploration.result import Outcome, Trial
 

@@ -8,7 +8,7 @@ import sys
 from typing import TextIO
 
 from crosswind.harness.defaults import SESSION
-from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.status_line import StatusLine
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import Exploration, Outcome, Point, Trial

@@ -16,15 +16,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace
 
-from crosswind.harness.explore.attempt import Attempt, attempt
-from crosswind.harness.explore.jobs import Jobs
-from crosswind.harness.explore.later import LaterExchanges
-from crosswind.harness.explore.points import Name, Selection, name_of
-from crosswind.harness.explore.priority import likely_first
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.recovery import Call, added_by_recovery, after_the_fault, calls_in
-from crosswind.harness.explore.runner import FailsWithoutFault, Runner
-from crosswind.harness.explore.survey import note_strangers, survey
+from crosswind.harness.explore.faults.later import LaterExchanges
+from crosswind.harness.explore.faults.points import Name, Selection, name_of
+from crosswind.harness.explore.faults.priority import likely_first
+from crosswind.harness.explore.faults.recovery import Call, added_by_recovery, after_the_fault, calls_in
+from crosswind.harness.explore.running.attempt import Attempt, attempt
+from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
+from crosswind.harness.explore.running.survey import note_strangers, survey
+from crosswind.harness.explore.search.jobs import Jobs
+from crosswind.harness.explore.search.progress import Progress
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (
     AT_TIMERS,

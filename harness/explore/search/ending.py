@@ -10,9 +10,9 @@ from pathlib import Path
 
 from crosswind.clusters.user.decryption import NotDecrypted
 from crosswind.harness.defaults import SESSION
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.runner import Runner
-from crosswind.harness.explore.stopping import AT_CTRL_C, Limits, Stopped, note_stop
+from crosswind.harness.explore.running.runner import Runner
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.stopping import AT_CTRL_C, Limits, Stopped, note_stop
 from crosswind.harness.scripted import Crashed, NoEffect
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
 from crosswind.reports.exploration.result import Exploration

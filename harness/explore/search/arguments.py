@@ -9,7 +9,7 @@ from crosswind.clusters.container.compose_services import read_stack
 from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.stopping import Limits
+from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.planning.network import AUTO, PROXIES, SIDE_CONTAINER
 from crosswind.harness.scripted.clusters import system_of
 from crosswind.system.description import Description

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from crosswind.harness.explore.points import Name, name_of
+from crosswind.harness.explore.faults.points import Name, name_of
 from crosswind.reports.exploration.result import Message
 
 # Source, target and label of a request, or of a message that the server pushed.

@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from crosswind.harness.explore.attempt import Attempt
-from crosswind.harness.explore.points import Selection, name_of
-from crosswind.harness.explore.recovery import Call, calls_in
-from crosswind.harness.explore.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
+from crosswind.harness.explore.faults.points import Selection, name_of
+from crosswind.harness.explore.faults.recovery import Call, calls_in
+from crosswind.harness.explore.running.attempt import Attempt
+from crosswind.harness.explore.running.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
 from crosswind.reports.account import Account
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, Exploration, Message, Point, Trial
 

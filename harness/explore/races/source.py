@@ -12,13 +12,13 @@ from collections.abc import Callable
 
 from crosswind.clusters.proxies.gate import GAVE_UP
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.orders import SAMPLES, Orders
-from crosswind.harness.explore.points import Selection
-from crosswind.harness.explore.progress import Progress
-from crosswind.harness.explore.runner import FailsWithoutFault, Runner
-from crosswind.harness.explore.scenario import Scenario
-from crosswind.harness.explore.survey import note_strangers, survey
-from crosswind.harness.explore.timers import Timers
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.races.orders import SAMPLES, Orders
+from crosswind.harness.explore.races.timers import Timers
+from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
+from crosswind.harness.explore.running.scenario import Scenario
+from crosswind.harness.explore.running.survey import note_strangers, survey
+from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.scripted import App, NoEffect
 from crosswind.harness.scripted.schedule import Choice, Trace
 from crosswind.reports.account import Account, Effect

@@ -20,8 +20,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
 from crosswind.clusters.machine.addresses import Pair
-from crosswind.harness.explore.recovery import Call
-from crosswind.harness.explore.runner import Runner
+from crosswind.harness.explore.faults.recovery import Call
+from crosswind.harness.explore.running.runner import Runner
 from crosswind.reports.exploration.result import Message, Point, Trial
 
 # The machine has stalled if it kept a timer waiting for so long, as in hunts.

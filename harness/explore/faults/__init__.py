@@ -1,0 +1,1 @@
+"""Decides which faults to try at which exchanges."""

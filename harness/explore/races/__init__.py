@@ -1,0 +1,1 @@
+"""Decides in which orders to try concurrent requests."""
