@@ -20,7 +20,7 @@ DISTINCT, FIRST_RUN, LATER_RUN = " without repeats", " in the first run", " in a
 # The units of an exploration's account. A blind spot is traffic whose faults cannot even be listed.
 FAULTS, STATES, BLIND_SPOTS = "faults", "crash states", "blind spots"
 SAME_POLL = "each repeats a poll that changed nothing, with the same request and reply"
-PAIRS, ORDERS = "pairs of faults", "orders"
+PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
 AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
 _AFTER_CHECKS = (
@@ -185,6 +185,8 @@ class Trial:
     case: str = ""
     finding: Finding | None = None
     excused: list[str] = field(default_factory=list)
+    # Whether it failed like a trial that was confirmed before, and was therefore not repeated.
+    is_repeat: bool = False
 
     @property
     def name(self) -> str:
@@ -259,6 +261,13 @@ class Exploration:
     is_replay: bool = False
     # Why the search has ended early, if it has. After a limit it counts as finished, and after Ctrl-C it does not.
     stopped: str = ""
+    # Whether every request that writes has had its likeliest trials, and whether the user has demanded that.
+    first_round_done: bool = field(default=False, kw_only=True)
+    requires_first_round: bool = field(default=False, kw_only=True)
+    # The time from the start to the end of the first round. It is an estimate if the search has ended before.
+    first_round_s: float = field(default=0.0, kw_only=True)
+    # The part of the queue that this search has taken, such as "2/4".
+    shard: str = field(default="", kw_only=True)
 
     def __repr__(self) -> str:
         """Return the verdict, the first failures and the report's path. The fields would fill many screens."""
@@ -285,7 +294,7 @@ class Exploration:
 
     @property
     def failures(self) -> list[Trial]:
-        """Return the trials that failed twice."""
+        """Return the trials that failed twice, and those that failed once in the same way as one of these."""
         return self.having(Outcome.FAIL)
 
     def record(self, trial: Trial, index: int | None = None) -> None:

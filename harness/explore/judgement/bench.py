@@ -45,7 +45,10 @@ class Bench:
     is_late: whether the application keeps working after it replies. gap_s: the longest pause seen during that work
     timers:  the expiring keys that change without any action, such as workers' locks. They are left out of all states
     idle:    the messages that were seen while no action was running
+    recover_s: how long the application may keep failing after a fault
     """
+
+    recover_s = 5.0
 
     def __init__(self, app: App, rules: Rules, traffic: Traffic, stack: ExitStack) -> None:
         self.app, self.rules, self.traffic = app, rules, traffic

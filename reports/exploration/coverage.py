@@ -1,0 +1,29 @@
+"""Says how much of its queue a search has tried."""
+
+from __future__ import annotations
+
+import math
+
+from crosswind.checkers.words import count
+from crosswind.reports.exploration.result import CASES, FAULTS, ORDERS, PAIRS, Exploration, Outcome
+
+
+def extent(result: Exploration) -> str:
+    """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
+    made = sum(it.outcome is not Outcome.NOT_HIT for it in result.trials)
+    untried = sum(result.account.count(it).missed for it in (FAULTS, PAIRS, ORDERS))
+    parts = [f"{made:,} of {count(made + untried, 'trial')}", _first_round(result)]
+    if cases := result.account.count(CASES).missed:
+        parts.append(f"the trials of {count(cases, 'more case')} are not counted")
+    if result.shard:
+        parts.append(f"shard {result.shard}")
+    return "; ".join(parts)
+
+
+def _first_round(result: Exploration) -> str:
+    if result.first_round_done:
+        return "first round done"
+    if not (seconds := result.first_round_s):
+        return "first round not done"
+    needed = f"{math.ceil(seconds / 60)}m" if seconds > 90 else f"{math.ceil(seconds / 5) * 5}s"
+    return f"first round not done, it needs a time limit of about {needed}"
