@@ -107,6 +107,8 @@ class Rules:
     within_s:  how long work may be late after a fault. None: 5, if work goes on after the reply
     timeout_s: how long an action may wait for its reply
     known:     the names of the findings that do not fail the exploration
+    baseline:  the file of accepted differences. Each difference that it lacks fails; a missing file is empty
+    accept:    whether to add the differences of this exploration to `baseline`
     """
 
     prepare: Callable[[App], object] | None = None
@@ -117,6 +119,8 @@ class Rules:
     within_s: float | None = None
     timeout_s: float = 10.0
     known: Sequence[str] = ()
+    baseline: str | Path | None = None
+    accept: bool = False
 
 
 def folder(app: App) -> Path:
