@@ -56,6 +56,8 @@ SENT = " -> sent"
 LATE_S = 15.0
 # How many requests and replies the log keeps, and how many of them one answer holds.
 KEPT, PAGE = 10_000, 1_000
+# A page ends early after so much text, since it must fit into one line of the supervisor's pipe.
+_PAGE_CHARACTERS = 200_000
 # What the faults of a run can do in place of a message: `close` hits both sides, and `lose-reply` gives a reset.
 _IN_PLACE_OF: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
 # These protocols have a passing error for replies too. A loose `at` fits both sides, and means the reply.
@@ -221,7 +223,13 @@ class Taps:
     def page(self, since: int) -> list[Facts]:
         """Return one page of the log's entries, from this index on."""
         first = max(0, since - (self.logged - len(self._log)))
-        return list(islice(self._log, first, first + PAGE))
+        page, size = [], 0
+        for entry in islice(self._log, first, first + PAGE):
+            page.append(entry)
+            size += len(entry.get("statement", "")) + len(entry.get("stack", ""))
+            if size > _PAGE_CHARACTERS:
+                break
+        return page
 
     def see(self, link: Pair, piece: Piece, *, then_idle: bool = False) -> Trap | None:
         """Log a piece, and return the trap that it triggers, or None.

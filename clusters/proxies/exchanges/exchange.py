@@ -63,6 +63,11 @@ class Exchange:
     note: str = ""
     # Whether the request's bytes wait in the proxy until it has a name, so that a fault can strike before all of them.
     is_buffered: bool = False
+    # The text of an SQL statement or a Redis command, without values; and the database's error, such as "deadlock".
+    statement: str = ""
+    server_error: str = ""
+    # Where in its code the caller has sent the request, as JSON. It is set only while stacks are taken.
+    stack: str = field(default="", repr=False)
 
     @property
     def title(self) -> str:
@@ -81,7 +86,7 @@ class Exchange:
         """Raise TypeError or AttributeError if a parser has set a field to a value that cannot be logged."""
         flags = (self.routine, self.deferred, self.harmless, self.one_way)
         errors = (it.name for it in (self.refusal, self.failure) if it)
-        texts = (self.protocol, self.problem, self.note, *errors)
+        texts = (self.protocol, self.problem, self.note, self.statement, self.server_error, *errors)
         if {*map(type, flags)} - {bool, int, type(None)} or {*map(type, texts)} != {str}:
             raise TypeError
 

@@ -21,6 +21,7 @@ from crosswind.clusters.proxies.exchanges import sql
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import TEXT_BYTES, Exchange, Side, joined
 from crosswind.clusters.proxies.exchanges.parser import Parser
+from crosswind.clusters.proxies.exchanges.sql_text import error_name, without_values
 from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable, store
 
 # Capabilities, which the handshake agrees on.
@@ -106,6 +107,7 @@ class _Statement:
     # The parameters' types as the server knows them, and whether it holds long data for them.
     types: bytes = b""
     has_long_data: bool = False
+    without_values: str = ""
 
 
 class MySQL(Parser):
@@ -213,9 +215,11 @@ class MySQL(Parser):
         hides_writes |= b"/*!" in text or b"/*M!" in text  # the server runs such comments
         del names[_MOST_STATEMENTS:-1]
         hides_writes = hides_writes or sql.has_hidden_writes(inner, dialect)
-        return _Statement(names, text, hides_writes, hides_work, bool(parsed) and parsed[0].waits_for_rows)
+        waits, shown = bool(parsed) and parsed[0].waits_for_rows, without_values(inner, dialect)
+        return _Statement(names, text, hides_writes, hides_work, waits, without_values=shown)
 
     def _name(self, exchange: Exchange, statement: _Statement) -> None:
+        exchange.statement = statement.without_values
         work = [name for name in statement.names if not _is_routine(name)]
         if statement.hides_work:
             work = work if set(work) - {"COMMIT"} else statement.names[:1] or ["long query"]
@@ -335,7 +339,7 @@ class MySQL(Parser):
             self._is_uploading |= packet.startswith(_UPLOAD)
             packet = yield from _packet(stream)
         if packet.startswith(_ERROR):
-            return self._note_error(packet)
+            return self._note_error(stream, packet)
         if packet.startswith(_OK):
             return "ok" if self._note_ok(packet) else "0"
         reader = BytesIO(packet)
@@ -362,7 +366,7 @@ class MySQL(Parser):
             if not packet.startswith(_ERROR):
                 outcome = "ok"
             elif not packet.startswith(_PROGRESS):
-                return self._note_error(packet)
+                return self._note_error(stream, packet)
 
     def _note_end(self, packet: bytes) -> None:
         if not packet.startswith(_END):
@@ -380,7 +384,8 @@ class MySQL(Parser):
         self._may_have_written |= bool(_MATCHED.match(reader.read()[2:]))
         return rows
 
-    def _note_error(self, packet: bytes) -> str:
+    def _note_error(self, stream: Stream, packet: bytes) -> str:
+        stream.exchange.server_error = error_name(str(int.from_bytes(packet[1:3], "little")))
         if packet[:3] == _DEADLOCK[:3]:
             self._status &= ~_IN_TRANSACTION
         return "error"

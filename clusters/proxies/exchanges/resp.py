@@ -135,6 +135,8 @@ class Redis(Parser):
             exchange.name = name = _name(value)
             exchange.routine = name in _ROUTINE
             _describe_script(exchange, value.words)
+            if not (exchange.routine or name.startswith(("EVAL", "FCALL", "SCRIPT"))) and value.words[1:]:
+                exchange.statement = f"{name} {lua.key_pattern(value.words[1:2]) or '?'}"
             self._in_flight.add(exchange, value.count - 1)
             if name in ("EXEC", "DISCARD", "RESET"):
                 if transaction and name == "EXEC":

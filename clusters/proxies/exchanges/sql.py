@@ -48,7 +48,7 @@ def _mysql(escape: str) -> Dialect:
 
 MYSQL, MYSQL_WITHOUT_ESCAPES = _mysql(r"\\.?|"), _mysql("")
 _MODIFIERS = {"ONLY", "IGNORE", "LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED"}
-_COMMENT_MARK = re.compile(r"/\*|\*/")
+COMMENT_MARK = re.compile(r"/\*|\*/")
 # Keywords, and built-in functions that change nothing. Any other word before a bracket may be a function that writes.
 _BEFORE_BRACKET = re.compile(
     r"[(]|SELECT|DISTINCT|FROM|JOIN|ON|USING|WHERE|AND|OR|NOT|IN|ANY|ALL|EXISTS|AS|BY|OVER|CAST|EXTRACT|COALESCE"
@@ -170,7 +170,7 @@ def _tokens(text: str, dialect: Dialect) -> Iterator[tuple[str, int]]:
     Comments can be nested in PostgreSQL.
     """
     position = comments = 0
-    while found := (_COMMENT_MARK if comments else dialect).search(text, position):
+    while found := (COMMENT_MARK if comments else dialect).search(text, position):
         position = found.end()
         if comments or found.lastgroup == "comment":
             comments += 1 if found[0] == "/*" else -1

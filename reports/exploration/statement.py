@@ -1,0 +1,48 @@
+"""A statement that matters for a failure, and the place in the code that sent it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class Frame:
+    """One call in a stack.
+
+    is_own: whether the file is the user's. Its path is then relative to the working directory, if it lies below that
+    code:   the text of the line, if it is known
+    """
+
+    file: str
+    line: int
+    function: str = ""
+    code: str = ""
+    is_own: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line}" + (f" in {self.function}" if self.function else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Statement:
+    """A request to a store or a service, without its values.
+
+    actor:  such as "A" in a race, and else the role that sent it
+    name:   the name of its exchange, such as "UPDATE accounts"
+    fault:  the fault that hit it
+    place:  the frame that a reader should look at. `remark` says why there is none
+    stack:  all frames, the innermost first
+    """
+
+    actor: str
+    name: str
+    text: str
+    outcome: str = ""
+    fault: str = ""
+    exchange: int = 0
+    target: str = ""
+    protocol: str = ""
+    writes: bool = False
+    place: Frame | None = None
+    remark: str = ""
+    stack: tuple[Frame, ...] = ()
