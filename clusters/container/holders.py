@@ -70,7 +70,7 @@ def with_holders(stack: Stack, image: str) -> Facts:
     Each replica becomes a separate service, since it needs its own holder.
     """
     side = sidecar.service(image)
-    side["cap_add"].append("KILL")
+    side["cap_add"] += ["KILL", "DAC_OVERRIDE"]  # the second for the stacks of services that are not root
     made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
     originals, containers = made["services"], containers_of(stack)
     services = made["services"] = {SIDE: originals.pop(SIDE)}

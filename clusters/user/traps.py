@@ -76,6 +76,10 @@ class Traps:
         """Return (node, address) for each call outside the cluster (see proxies/socket_watch/outside_calls.py)."""
         return [(node, at) for node, at in (await self._ask("strangers", closely=closely))["calls"]]
 
+    async def take_stacks(self, *, of_test: bool) -> list[str]:
+        """Log the sender's stack with each request from now on. Return the nodes that need a hook for that."""
+        return list((await self._ask("take_stacks", test=os.getpid() if of_test else 0))["unhooked"])
+
     async def log(self, since: int) -> list[Facts]:
         """Return the requests and replies that are still in the log, starting at index `since`."""
         first = await self._ask("exchanges", since=since)

@@ -12,11 +12,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.container.recreating import Preload
 from crosswind.clusters.disks.of_nodes import Disks
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import host
 from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.clusters.user.crash_points import HasPoints
 from crosswind.clusters.user.decryption import Decryption
 from crosswind.clusters.user.members import Members
@@ -66,6 +68,7 @@ class SystemCluster(Members, Versions, HasPoints):
         self._seed = seed
         self._disks = Disks() if disks else None
         self._is_early = False  # whether only `start_early` has run
+        self._preloads: dict[str, tuple[Path, Preload]] = {}
 
     @staticmethod
     def check(system: Any) -> None:
@@ -193,7 +196,14 @@ class SystemCluster(Members, Versions, HasPoints):
             await self._ask("measure", path=str(self._data_dir / host.LAG))
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
+        if name in self._preloads:
+            folder, preload = self._preloads[name]
+            env = env | preload(inherited_environment() | env, str(folder))
         return await super()._spawn(name, argv, env | self.decryption.environment(name, env))
+
+    async def preload(self, name: str, folder: Path, preload: Preload) -> None:
+        """Give a node that is down a folder to read, and more variables, from its next start on."""
+        self._preloads[name] = folder, preload
 
     async def find_workers(self) -> list[str]:
         """Return the workers, which are the nodes that have no port."""

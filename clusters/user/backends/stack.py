@@ -21,6 +21,7 @@ from crosswind.clusters.container import compose_command, holders, readiness, si
 from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S
 from crosswind.clusters.container.engine import Engine
+from crosswind.clusters.container.recreating import Preload, recreate
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.logs.files import OUTPUT, Source
@@ -317,6 +318,12 @@ class StackCluster(SystemCluster):
         for log in logs:
             log.touch()
         return await self._held.engine.start_attached(self._held.container(name), *logs)
+
+    async def preload(self, name: str, folder: Path, preload: Preload) -> None:
+        container, copies = self._held.container(name), self._services[name].copies
+        await self._held.engine.call(
+            f"create {name} again", lambda api: recreate(api, container, copies, folder, preload)
+        )
 
     async def _start_node(self, name: str) -> Facts:
         self._down.discard(name)
