@@ -35,6 +35,7 @@ class StoreRole:
     database: str = ""
     user: str = ""
     password: str = field(default="", repr=False)
+    idempotency_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +144,7 @@ KEYS: _Keys = {
     "commands": (_is_table, 'lines such as commands.pay = "curl -X POST $URL/pay"'),
     "prepare": (lambda it: it == "" or _is_text(it), _SHELL[1]),
     "known": (_is_texts, "a list of the names of findings"),
+    "baseline": (_is_text, 'the path of a file, such as "crosswind-baseline.toml"'),
     "allow_gaps": (lambda it: type(it) is bool or _is_texts(it), 'true, or a list such as ["api -> db"]'),
     "ignore": (_is_texts, 'a regular expression or a list of them, such as "^audit_log$"'),
     "cache": (_is_texts, 'a regular expression or a list of them, such as "^redis:"'),
@@ -167,6 +169,10 @@ STORE_KEYS: _Keys = {
     "store": (lambda it: it in STORES, "one of " + ", ".join(f'"{it}"' for it in STORES)),
     "dump": (_is_text, 'the path of a file, such as "dump.sql"'),
     "database": (lambda it: _is_text(it) and _NAME.fullmatch(it), 'a name, such as "shop"'),
+    "idempotency_key": (
+        _is_text,
+        'the name of a header, a parameter or a field, such as "PayPal-Request-Id"',
+    ),
 }
 
 
@@ -216,7 +222,7 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         )
     for name, command in table.get("commands", {}).items():
         # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
-        if name in KEYS:
+        if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):
             raise PlanError(f"commands.{name}: {_misplaced(name)}, or rename the command")
         if not re.fullmatch(r"\w[\w-]{0,60}", name):
             raise PlanError(f"commands.{name!r}: expected a name of letters, digits, - and _")
@@ -237,6 +243,8 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
             ) from None
     times = {key: table[key] for key in ("quiet_s", "within_s", "timeout_s") if key in table}
     options: dict[str, Any] = lists | times
+    if "baseline" in table:
+        options["baseline"] = path.parent / table["baseline"]
     return AppFile(
         path=path,
         roles=roles,
@@ -310,7 +318,7 @@ def _role(name: str, said: object, folder: Path) -> StoreRole | ServiceRole:
             raise PlanError(
                 f"{key}.env.{setting}: expected a variable name with a quoted string as its value"
             )
-        env[setting] = str(value)
+        env[setting] = str(value).lower() if isinstance(value, bool) else str(value)
     return ServiceRole(**table | {"env": env})
 
 
@@ -318,14 +326,16 @@ def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
     _check(f"{key}.", table, STORE_KEYS)
     if "store" not in table:
         raise PlanError(f"{key}.store: missing; expected {STORE_KEYS['store'][1]}")
-    if table["store"] not in ("postgres", "mysql") and len(table) > 1:
+    if table["store"] != "stub" and "idempotency_key" in table:
+        raise PlanError(f"{key}.idempotency_key: only a stub takes this key; remove it")
+    if table["store"] not in ("postgres", "mysql") and table.keys() & {"dump", "database"}:
         raise PlanError(
             f"{key}: only postgres and mysql take the keys `dump` and `database`; fill this store with `prepare`"
         )
     dump = (folder / table["dump"]).absolute() if "dump" in table else None
     if dump and not dump.is_file():
         raise PlanError(f"{key}.dump: there is no file {dump}; write one with pg_dump or mysqldump")
-    return StoreRole(table["store"], dump, table.get("database", ""))
+    return StoreRole(**table | {"dump": dump})
 
 
 def _check(prefix: str, table: Mapping[str, object], keys: _Keys) -> None:
