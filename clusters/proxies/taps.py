@@ -310,6 +310,9 @@ class Taps:
                 "error": piece.error.name if piece.error else "",
                 "problem": _IN_PARTS if has_passed else exchange.problem,
                 "note": exchange.note,
+                "statement": exchange.statement,
+                "server_error": exchange.server_error,
+                "stack": exchange.stack if side == "request" else "",
             }
         )
         self.logged += 1

@@ -7,7 +7,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from crosswind.clusters.proxies.taps import ALSO_BEFORE, KILLS, LATE_S, SIDES
@@ -40,6 +40,8 @@ class Seen:
     problem: why the messages cannot be labelled, or why no error can be injected
     then_idle: whether this is a reply after which the connection stayed open, with no request in flight
     note: a description of a Redis script, if a proxy has seen the script's source
+    statement: the text of an SQL statement or a Redis command, without values
+    server_error: the database's error in a reply, such as "duplicate key"
     """
 
     index: int
@@ -59,6 +61,9 @@ class Seen:
     problem: str = ""
     then_idle: bool = False
     note: str = ""
+    statement: str = ""
+    server_error: str = ""
+    stack: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -289,6 +289,7 @@ class Schedule:
         else:
             step = request.step = Step(actor, self._label(request), self._link(request))
             step.has_job = request.facts["source"] in self._woken
+            step.exchange = request.facts["number"]
             request.repeats = repeated(request, self._taken, is_function=actor in self._functions)
             self._taken.append(request)
         self._trace.steps.append(step)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from itertools import groupby
 
 RACE = "race"
@@ -43,6 +43,8 @@ class Step:
     is_slow: bool = False
     at_once: bool = False
     has_job: bool = False
+    # The number of its exchange, which differs from run to run.
+    exchange: int = field(default=0, compare=False)
 
     def __str__(self) -> str:
         outcome = f" -> {self.outcome}" * bool(self.outcome)

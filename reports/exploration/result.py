@@ -12,6 +12,7 @@ from crosswind.checkers.verdict import Validity
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.finding import Finding
 from crosswind.reports.exploration.order import RACE, WITH, Step
+from crosswind.reports.exploration.statement import Statement
 
 TRIAL_VARIABLE = "CROSSWIND_TRIAL"
 # The target of a disk call, and the label of the point that follows the last call.
@@ -152,6 +153,11 @@ class Message:
     note: str = ""
     # Whether it is a reply, and the server is known to have changed nothing.
     harmless: bool = False
+    # The text of an SQL statement or a Redis command, without values; and the database's error in a reply.
+    statement: str = ""
+    server_error: str = ""
+    # The sender's stack as JSON, only in a trial that is repeated to find lines of code.
+    stack: str = field(default="", repr=False)
 
 
 @dataclass(slots=True)
@@ -185,6 +191,8 @@ class Trial:
     case: str = ""
     finding: Finding | None = None
     excused: list[str] = field(default_factory=list)
+    # The statements that matter for its failure, if their lines of code were looked for.
+    excerpt: list[Statement] = field(default_factory=list, repr=False)
     # Whether it failed like a trial that was confirmed before, and was therefore not repeated.
     is_repeat: bool = False
 

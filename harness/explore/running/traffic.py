@@ -64,6 +64,9 @@ class Traffic:
                 it.then_idle,
                 note=it.note and self._hide(it.note),
                 harmless=it.harmless,
+                statement=it.statement,
+                server_error=it.server_error,
+                stack=it.stack,
             )
             for it in records
         ]
