@@ -57,7 +57,7 @@ MOVED = {
     **{
         f"harness.explore.{module}": f"harness.explore.{folder}.{module}"
         for folder, modules in {
-            "faults": "explorer later points priority recovery",
+            "faults": "later points priority recovery",
             "races": "orders timers",
             "running": "attempt client_errors evidence runner scenario standby survey traffic",
             "search": "arguments ending jobs progress stopping",
@@ -115,6 +115,7 @@ MOVED = {
     "harness.around_load": "harness.clients.load_phases",
     "harness.claims": "harness.adapters.capabilities",
     "harness.explore.excuses": "harness.explore.running.client_errors",
+    "harness.explore.explorer": "harness.explore._released",
     "harness.hunt.doubt": "harness.hunt.stalls",
     "harness.inside": "harness.on_hosts",
     "harness.ways": "harness.adapters.fault_matrix",
@@ -134,8 +135,9 @@ MOVED = {
                 harness.hunt.choice:NO_EFFECT harness.hunt.choice:BROAD_PER_DEEP harness.hunt.choice:UNTRIED
                 harness.hunt.choice:ASKED harness.hunt.choice:LOADS harness.hunt.choice:FIXED_LOAD_SHARE
                 harness.hunt.choice:PACED_S harness.hunt.choice:ROUNDS harness.hunt.choice:KEYS_WAIT""",
-            "harness.explore.races.source": """harness.explore.races:ATTEMPTS harness.explore.races:OrderedScenario
-                harness.explore.races:RaceExplorer""",
+            "harness.explore._released": "harness.explore.races:RaceExplorer",
+            "harness.explore.races.scenario": "harness.explore.races:OrderedScenario",
+            "harness.explore.races.source": "harness.explore.races:ATTEMPTS",
             "harness.trial": "harness.run:LOOP_LAG_FLAG_NS",
         }.items()
         for old in names.split()

@@ -33,14 +33,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         nargs="*",
         metavar="NAME",
         help="a command or a recorded request, which gets the faults; or two that race, such as pay+refund"
-        " (default: each under faults, against itself, and against those that change a common table)",
+        " (default: each under faults, against itself, and against the others)",
     )
     add = parser.add_argument_group("usual flags").add_argument
     add("--record", action="store_true", help="record what you click in a browser, until you press Enter")
     add(
         "--faults",
         metavar="NAMES",
-        help=f"all, or some of these with commas between: {', '.join(AT_EXCHANGE)}",
+        help="--faults=race tries only races, which is the quickest search. To choose the faults beside the races,"
+        f" give all, or some of these with commas between: {', '.join(AT_EXCHANGE)}",
     )
     add(
         "--time-limit",
@@ -59,6 +60,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[],
         metavar="NAME",
         help="a finding that does not fail; repeat the flag",
+    )
+    add = parser.add_argument_group("flags for CI").add_argument
+    add(
+        "--baseline",
+        type=Path,
+        metavar="FILE",
+        help="the file of accepted differences; each one that it lacks fails",
+    )
+    add("--accept", action="store_true", help="add what this run finds to the baseline")
+    add(
+        "--shard",
+        metavar="K/N",
+        help="try a fixed part of the trials, such as 2/4; the N parts have each trial once",
+    )
+    add(
+        "--require-first-round",
+        action="store_true",
+        help="exit with 2 if the search ends before each request that writes has had its likeliest trials",
     )
     add = parser.add_argument_group("flags for a Compose file").add_argument
     add("--may-reach", metavar="HOSTS", help="let services call these hosts outside the copy, in every trial")
@@ -103,7 +122,8 @@ def run(flags: argparse.Namespace) -> int:
             "give either --record or `-- COMMAND` with the command to record, such as: -- npm run e2e"
         )
     file = read(flags.file)
-    file = replace(file, rules=replace(file.rules, known=[*file.rules.known, *flags.known]))
+    known, baseline = [*file.rules.known, *flags.known], flags.baseline or file.rules.baseline
+    file = replace(file, rules=replace(file.rules, known=known, baseline=baseline, accept=flags.accept))
     of_compose = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
     of_compose += ["--no-keep-ports"] if flags.no_keep_ports else []
     if file.compose:
@@ -112,15 +132,27 @@ def run(flags: argparse.Namespace) -> int:
         file = replace(file, compose=replace(file.compose, may_reach=may_reach, keep_ports=keep_ports))
     elif of_compose:
         raise OptionError(f"{of_compose[0]} is only for a Compose file; leave it out")
-    own = ("act", "file", "names", "record", "known", "after_dashes", "may_reach", "no_keep_ports")
+    own = (
+        "act",
+        "file",
+        "names",
+        "record",
+        "known",
+        "baseline",
+        "accept",
+        "after_dashes",
+        "may_reach",
+        "no_keep_ports",
+    )
     options: dict[str, Any] = {
         name: it for name, it in vars(flags).items() if name not in own and it is not None
     }
 
     def repeat(case: Case) -> str:
         kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_compose
+        kept += [f"--baseline={flags.baseline}"] if flags.baseline else []
         source = ["--", *command] if command else ["--record"] if flags.record else []
-        return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.name, *kept, *source]))
+        return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.title, *kept, *source]))
 
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import inspect
-import os
 import re
 import shlex
 import sys
@@ -20,18 +19,17 @@ from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.asserted import search_faults, search_races
 from crosswind.harness.explore.disk.command import Command
 from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
-from crosswind.harness.explore.faults.explorer import Explorer
 from crosswind.harness.explore.faults.points import AT_DISK, Selection, fault_names
 from crosswind.harness.explore.judgement.actions import Rules
-from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.api import search_cases
 from crosswind.harness.explore.judgement.scenarios import cases_of
-from crosswind.harness.explore.races.source import OrderedScenario, RaceExplorer
-from crosswind.harness.explore.running.runner import Runner
+from crosswind.harness.explore.races.scenario import OrderedScenario
+from crosswind.harness.explore.running.runner import WATCH_S, Runner
 from crosswind.harness.explore.running.scenario import Scenario
 from crosswind.harness.explore.search.arguments import (
-    check_times,
     limits_of,
     links_of,
     local_system,
@@ -41,6 +39,7 @@ from crosswind.harness.explore.search.arguments import (
 )
 from crosswind.harness.explore.search.ending import reporting, search_within
 from crosswind.harness.explore.search.jobs import count_jobs
+from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.spelling import spell
 from crosswind.harness.scripted import App, start
@@ -91,21 +90,23 @@ def explore(
     skip: str | re.Pattern[str] = "",
     allow_gaps: bool | str | Sequence[str] = False,
     repeats: int = 10,
-    watch_s: float = 0.5,
-    timeout_s: float = 60.0,
+    watch_s: float | None = None,
+    timeout_s: float | None = None,
     seed: int | None = None,
     network: str | None = None,
     crash_states: int | None = None,
     depth: int = 1,
     budget_s: float | None = None,
-    late_s: float = LATE_S,
-    recover_s: float = RECOVER_S,
+    late_s: float | None = None,
+    recover_s: float | None = None,
     decrypt: str | Sequence[str] = (),
     switches: int = 2,
     fail_fast: bool | None = None,
     time_limit_s: float | None = None,
     jobs: int | Literal["auto"] = 1,
     judge: bool | Rules = False,
+    shard: str = "",
+    require_first_round: bool = False,
 ) -> Exploration:
     """Run a scenario without faults, and then again with each fault at each of its exchanges.
 
@@ -130,22 +131,35 @@ def explore(
     allow_gaps: pass, with a warning, although some traffic could not be named or hit: on these links,
                 such as "api -> db", or with True anywhere
     repeats:    how many exchanges of one name to try, if a run has several
-    watch_s:    how long to watch for more exchanges after the scenario has returned
-    timeout_s:  how long one run of the scenario may take
+    watch_s:    how long to watch for more exchanges after the scenario has returned; by default 0.5 s
+    timeout_s:  how long one run of the scenario may take; by default 60 s, or with `judge` that of the rules
     seed, network, decrypt: as for `crosswind.start`
     depth:      2 adds a second fault at each exchange of the recovery from the first, for at most budget_s
     budget_s:   how long to try second faults, by default 300 s; or orders, by default 60 s
     switches:   how often an order of "race" may stop an actor that could go on
     late_s:     how long late-reply waits for the caller to give up; at most half of timeout_s
-    recover_s:  how long a regular exchange may stay away after a fault
+    recover_s:  how long a regular exchange may stay away after a fault, by default 10 s;
+                with `judge`, how long the scenario may keep failing, by default 5 s
     crash_states: how many states of one power failure to try; by default 200, or 30 for servers
     fail_fast:  end at the first confirmed failure; by default, if pytest runs with -x
     time_limit_s: end the whole search after this time; a pass is then incomplete
     jobs:       how many clusters try faults at exchanges at once, each in a fork of this process; or "auto"
     judge:      True, or `crosswind.Rules`: judge by the stores, so that the scenario needs no assertions. By default
                 it then gets all faults and races itself; a tuple of two scenarios is their race
+    shard:      with `judge`, a fixed part of the trials, such as "2/4"
+    require_first_round: with `judge`, do not pass if a limit ends the search before its likeliest trials are done
     """
     __tracebackhide__ = True
+    is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
+    try:
+        options = Options(
+            seed=seed, only=only, skip=skip, allow_gaps=allow_gaps, repeats=repeats, depth=depth, switches=switches,
+            network=network, decrypt=decrypt, budget_s=budget_s, time_limit_s=time_limit_s, watch_s=watch_s,
+            timeout_s=timeout_s, late_s=late_s, recover_s=recover_s, fail_fast=fail_fast, jobs=jobs, shard=shard,
+            require_first_round=require_first_round,
+        )  # fmt: skip
+    except PlanError as error:
+        raise error.with_traceback(None) from None
     if judge is not False:
         if check is not None or not (judge is True or isinstance(judge, Rules)):
             raise PlanError(
@@ -153,31 +167,24 @@ def explore(
                 " `judge` cannot be combined with `check`"
             )
         cases, line = cases_of(scenario, faults), _command(str, None)
-        judged = explore_cases(
-            system, cases, Rules() if judge is True else judge, faults, title=cases[0].name, command=lambda _: line,
-            only=only, skip=skip, allow_gaps=allow_gaps, repeats=repeats, seed=seed, network=network, depth=depth,
-            budget_s=budget_s, decrypt=decrypt, switches=switches, fail_fast=fail_fast, time_limit_s=time_limit_s,
-            jobs=jobs, prints_summary=False,
-        )  # fmt: skip
+        if crash_states is not None:
+            print(f"crash_states={crash_states!r} has no effect: `judge` injects no faults at disk calls")
+        rules = Rules() if judge is True else judge
+        judged = search_cases(
+            system, cases, rules, faults, options, title=cases[0].name, command=lambda _: line
+        )
         return _announce(judged, judgement.summary(judged))
     if isinstance(scenario, tuple):
         raise PlanError(
             "a race between two scenarios requires judge=True; pass that option,"
             " or write one scenario that calls app.together"
         )
-    on_disk, trial = check is not None, os.environ.get(TRIAL_VARIABLE, "")
+    on_disk, trial = check is not None, options.trial
     names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
     others, is_race = [it for it in names if it != RACE], RACE in names
-    is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
+    watch_s, timeout_s, limits = watch_s or WATCH_S, timeout_s or 60.0, limits_of(fail_fast, time_limit_s)
     try:
-        check_times(budget_s, watch_s=watch_s, timeout_s=timeout_s, late_s=late_s, recover_s=recover_s)
-        limits = limits_of(fail_fast, time_limit_s)
-        if type(depth) is not int or depth not in ((1,) if on_disk else (1, 2)):
-            raise PlanError(f"depth={depth!r}: expected 1 or 2; with `check`, only 1 is supported")
-        if is_race and (on_disk or depth != 1):
-            raise PlanError(
-                f'"{RACE}" cannot be combined with `check` or depth=2; explore races in a separate call'
-            )
+        _check_combination(options, on_disk=on_disk, is_race=is_race, has_faults=bool(others))
         chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
         run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = local_system(system), links_of(allow_gaps)
@@ -186,22 +193,17 @@ def explore(
             raise PlanError(
                 "disk calls are explored only in local roles; for a Compose file, leave `check` out"
             )
-        if decrypt and on_disk:
-            raise PlanError(
-                "decrypt has no effect with `check`, which injects faults at disk calls and not at exchanges;"
-                " leave decrypt out"
-            )
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
-        hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
+        hide, late_s = Secrets(described).hide, min(late_s or LATE_S, timeout_s / 2)
         new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
-        runner = Runner(new_app, run, watch_s, late_s, recover_s)
+        runner = Runner(new_app, run, watch_s, late_s, recover_s or RECOVER_S)
         if isinstance(run, OrderedScenario):
-            search = _of_races(runner, run, switches, budget_s, selects=not others and bool(only or skip))
+            search: _Search = partial(search_races, runner, run, options)
         elif on_disk:
             disks = subjects(system, seed, network, timeout_s)
             search = _at_disk_calls(disks, run, crash_states, watch_s, hide)
         else:
-            search = _at_exchanges(runner, depth, budget_s, 1 if why_one else job_count)
+            search = partial(search_faults, runner, options, 1 if why_one else job_count)
     except PlanError as error:
         raise error.with_traceback(None) from None
     learn(described)
@@ -230,7 +232,7 @@ def explore(
         closing(run),
         closing(runner),
     ):
-        search_within(limits, partial(search, result, progress, chosen), result, progress, runner)
+        search_within(limits, partial(search, result, progress, chosen), result, runner.close)
     return _announce(result, hide(summary(result)))
 
 
@@ -241,24 +243,25 @@ def _why_one_job(system: Any, is_other_search: bool) -> str:
     return why_one_cluster(system)
 
 
-def _at_exchanges(runner: Runner, depth: int, budget_s: float | None, jobs: int) -> _Search:
-    """Return the search that tries each fault at each exchange."""
-    pairs_s = (budget_s or 300.0) if depth == 2 else None
-    return lambda result, progress, chosen: Explorer(runner, result, progress, pairs_s, jobs).explore(chosen)
-
-
-def _of_races(
-    runner: Runner, run: OrderedScenario, switches: int, budget_s: float | None, *, selects: bool
-) -> _Search:
-    """Return the search that tries the orders of concurrent requests. Raises PlanError."""
-    if type(switches) is not int or switches < 0:
-        raise PlanError(f"switches={switches!r}: expected a whole number of at least 0")
-    if selects:
+def _check_combination(options: Options, *, on_disk: bool, is_race: bool, has_faults: bool) -> None:
+    """Raise PlanError for an option that this kind of search with assertions does not support."""
+    if options.shard or options.require_first_round:
+        raise PlanError("`shard` and `require_first_round` need judge=True; pass that, or leave them out")
+    if is_race and (on_disk or options.depth != 1):
+        raise PlanError(
+            f'"{RACE}" cannot be combined with `check` or depth=2; explore races in a separate call'
+        )
+    if is_race and not has_faults and (options.only or options.skip):
         raise PlanError(
             f"`only` and `skip` select faults, not the orders of a race; to try one order, set {TRIAL_VARIABLE}"
         )
-    explorer = partial(RaceExplorer, runner, run, budget_s=budget_s or 60.0)
-    return lambda result, progress, chosen: explorer(result, progress).explore(chosen)
+    if on_disk and options.depth != 1:
+        raise PlanError(f"depth={options.depth}: expected 1, since `check` supports no second fault")
+    if on_disk and options.decrypt:
+        raise PlanError(
+            "decrypt has no effect with `check`, which injects faults at disk calls and not at exchanges;"
+            " leave decrypt out"
+        )
 
 
 def _at_disk_calls(

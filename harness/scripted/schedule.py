@@ -15,7 +15,7 @@ asleep. At that point, each actor has its next step ready, has ended, or is wait
 - in a blocking command of Redis, if no reply has come after two pings;
 - by polling (polling.py);
 - in time.sleep, for up to 10 s, if the kernel reports this for the thread of a sync function;
-- for anything else. This is guessed after 0.25 s, or after 3 s for a slow statement.
+- for anything else. This is guessed after 0.25 s and twice the longest known pause, or after 3 s for a slow statement.
 """
 
 from __future__ import annotations
@@ -118,6 +118,7 @@ class Stage:
     roles: {node: role}
     alike: for each function, the position of the first identical function
     workers: the nodes without a port
+    pause_s: how long a function, or a service that it calls, is known to pause between two requests
     """
 
     advance: Callable[[list[int], bool, float], Facts]
@@ -127,6 +128,7 @@ class Stage:
     roles: Mapping[str, str]
     workers: Sequence[str]
     hide: Callable[[str], str]
+    pause_s: float = 0.0
 
 
 class Schedule:
@@ -412,7 +414,9 @@ class Schedule:
         sleeps = any(self._stage.is_in_sleep(NAMES.index(it)) for it in silent if it in self._functions)
         if sleeps:
             self._slept_s = time.monotonic()
-        return BUSY_S if time.monotonic() - self._slept_s < PATIENCE_S else PATIENCE_S
+        if time.monotonic() - self._slept_s < PATIENCE_S:
+            return BUSY_S
+        return PATIENCE_S + (2 * self._stage.pause_s if {*silent} & {*self._functions} else 0)
 
     def _silent(self) -> list[str]:
         """Return the actors that are still expected to send a request or to end."""

@@ -87,6 +87,7 @@ class Together:
                     order.roles,
                     order.workers,
                     self.session.secrets.hide,
+                    order.pause_s,
                 )
                 order.follow(stage)
             wait(started := [*map(start, range(len(functions)))])
@@ -118,7 +119,7 @@ class InOrder(Block):
         nodes = [*map(cluster.node, cluster.nodes)]
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
         self.roles, self.workers = cluster.roles, list[str]()
-        self.trace = Trace()
+        self.trace, self.pause_s = Trace(), 0.0
         self._schedule: Schedule | None = None
         self._freed_at: int | None = None
         super().__init__(together.session, f"the order {order!r}")

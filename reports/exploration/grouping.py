@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 
-from crosswind.reports.exploration.result import Exploration, Outcome, Trial
+from crosswind.reports.exploration.result import Exploration, Trial
 
 # What differs between two runs of one bug: keys, ids, addresses and times. Small numbers stay, since they tell
 # work that was lost from work that was done twice.
@@ -17,9 +17,20 @@ _VARYING = re.compile(
 def grouped_failures(result: Exploration) -> list[list[Trial]]:
     """Return the trials that failed, in groups. Those that were confirmed come first."""
     groups: dict[object, list[Trial]] = defaultdict(list)
-    for trial in result.having(Outcome.FAIL, Outcome.FLAKY):
+    for trial in result.failed:
         last = trial.point.faults[-1] if trial.point else None
         exchange = last and (last.link, last.request, last.nth, last is trial.point)
-        symptom = trial.outcome, _VARYING.sub("*", trial.error), trial.where, trial.broke_next_run
+        symptom = trial.outcome, _symptom(trial)
         groups[trial.order, exchange, symptom].append(trial)
     return [*groups.values()]
+
+
+def symptoms_of(trial: Trial) -> set[object]:
+    """Return the names of a trial's finding, or else its error with the line that raised it."""
+    if trial.finding:
+        return {*trial.finding.names}
+    return {_symptom(trial)} if trial.hit else set()
+
+
+def _symptom(trial: Trial) -> object:
+    return _VARYING.sub("*", trial.error), trial.where, trial.broke_next_run

@@ -305,6 +305,11 @@ class Exploration:
         """Return the trials that failed twice, and those that failed once in the same way as one of these."""
         return self.having(Outcome.FAIL)
 
+    @property
+    def failed(self) -> list[Trial]:
+        """Return all trials that failed: the confirmed ones, their repeats, and those that did not fail again."""
+        return sorted(self.having(Outcome.FAIL), key=lambda it: it.is_repeat) + self.having(Outcome.FLAKY)
+
     def record(self, trial: Trial, index: int | None = None) -> None:
         """Add a trial, or replace the one at this index, and enter its outcome in the account."""
         trial.notes += sorted({it.note for it in trial.messages if it.fault and it.note} - {*trial.notes})

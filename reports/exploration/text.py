@@ -24,6 +24,7 @@ from crosswind.reports.exploration.result import (
 )
 
 UNCONFIRMED = "the search ended before it was repeated"
+REPEAT = "unconfirmed; it repeats a confirmed failure"
 
 
 def headline(result: Exploration) -> str:
@@ -92,7 +93,11 @@ def lines_of(group: list[Trial]) -> list[str]:
         *(
             [f"        {first.where}"] if first.where and not first.order else []
         ),  # a race's stands with its steps
-        *(f"  also  {it.point.fault:12} {it.point.exchange}" for it in group[1:] if it.point),
+        *(
+            f"  also  {it.point.fault:12} {it.point.exchange}{' (unconfirmed)' if it.is_repeat else ''}"
+            for it in group[1:]
+            if it.point
+        ),
     ]
 
 
@@ -173,7 +178,7 @@ def _quoted(text: str) -> str:
 
 def summary(result: Exploration) -> str:
     """Return the verdict, the failures, what was not covered, and what to do next."""
-    failed = result.having(Outcome.FAIL, Outcome.FLAKY)
+    failed = result.failed
     lines = [headline(result), *(it for group in grouped_failures(result) for it in lines_of(group))]
     if result.baseline.error:
         lines += [line(result.baseline), f"        {result.baseline.where}"]

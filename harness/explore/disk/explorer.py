@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import bisect
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -28,10 +29,14 @@ from crosswind.harness.explore.disk.search import Search
 from crosswind.harness.explore.disk.servers import Servers
 from crosswind.harness.explore.disk.subject import Crash, Refused, Subject, limit_notes
 from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.running.attempt import Attempt, Plan, watched
 from crosswind.harness.explore.running.evidence import FAILURES, describe, log_lines
 from crosswind.harness.explore.running.runner import PATIENCE_S, FailsWithoutFault
 from crosswind.harness.explore.running.scenario import Scenario, new_key
+from crosswind.harness.explore.search import loop
+from crosswind.harness.explore.search.confirm import confirm
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.clusters import maker, system_of
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (
@@ -50,8 +55,6 @@ from crosswind.system.program import Program
 NewSubject = Callable[[], AbstractContextManager[Subject]]
 # How many crash states of one power failure are tried by default. Servers start anew for each.
 COMMAND_STATES, SERVER_STATES = 200, 30
-# How often a failure is repeated until a run makes the same changes as the one that failed.
-_CONFIRMATIONS = 3
 _OUTSIDE = (
     "written outside the program's working directory, where no fault reaches it; keep it in {directory}"
 )
@@ -88,6 +91,8 @@ def subjects(system: Any, seed: int, network: str | None, timeout_s: float) -> I
 
 @dataclass
 class DiskExplorer:
+    """The source of the trials at disk calls."""
+
     new_subject: NewSubject
     scenario: Scenario
     result: Exploration
@@ -111,24 +116,44 @@ class DiskExplorer:
             if len(runs[-1].messages) >= MOST_RECORDED:
                 too_many = f"a run made over {MOST_RECORDED:,} disk calls; explore a smaller scenario"
                 result.account.leave_out(BLIND_SPOTS, "further disk calls", too_many, Effect.UNKNOWN)
-            points = selection.plan([run.messages for run in runs], (), result.account)
-            progress.total = len(points)
-            for point in points:
-                progress.doing(str(point))
-                result.record(self._trial(point))
-                progress.done(result.trials[-1])
+            self._points = deque(selection.plan([run.messages for run in runs], (), result.account))
+            progress.total = len(self._points)
+            loop.Search([self], result.seed, progress).run()
             result.assume(
                 "a bug needs at most one fault, and none during a start or a recovery",
                 "the disk calls of two runs are all that the scenario makes",
                 "no file outside the working directory matters, but for those that were seen to be written",
             )
-            result.finished = True
+            result.finished = result.first_round_done = True
         except FailsWithoutFault as error:
             result.baseline = error.trial
 
+    def due(self) -> int | None:
+        return Round.FIRST if self._points else None
+
+    def next(self) -> Plan:
+        return Plan(self._points.popleft())
+
+    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+        assert plan.point
+        self.progress.doing(plan.name)
+        return Attempt(self._trial(plan.point))
+
+    def symptoms(self, trial: Trial) -> set[object]:
+        return set()  # each failure is repeated, since that also finds its smallest crash state
+
+    def learn(self, plan: Plan, made: Attempt) -> None:
+        self._states.enter(self.result.account, made.trial.outcome)
+        made.trial.seconds = time.monotonic() - self._began_s
+        self.result.record(made.trial)
+        self.progress.done(made.trial)
+
+    def working(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
     def _trial(self, point: Point) -> Trial:
         """Try one fault at one disk call. For a power failure, try each possible disk state until one fails."""
-        began_s = time.monotonic()
+        self._began_s: float = time.monotonic()
         crash = Crash(point.fault, point.source, self._calls.get(point.label, point.label), point.nth)
         search = Search(point, self.crash_states or self._default_states, self.result.seed)
         trial, crash = self._attempt(point, crash, search)
@@ -139,11 +164,8 @@ class DiskExplorer:
                 search.advance(crash)
             else:
                 trial = again
-        if trial.outcome is Outcome.FAIL:
-            self.progress.suspect(trial)
-            trial = self._confirmed(point, crash, trial)
-        search.enter(self.result.account, trial.outcome)
-        trial.seconds = time.monotonic() - began_s
+        self._states: Search = search
+        self._crash = crash
         return trial
 
     def _attempt(self, point: Point, crash: Crash, search: Search | None = None) -> tuple[Trial, Crash]:
@@ -154,29 +176,31 @@ class DiskExplorer:
                 break
         return trial, crash
 
-    def _confirmed(self, point: Point, crash: Crash, trial: Trial) -> Trial:
-        """Repeat a failed trial to confirm it, and return the trial to report.
+    def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
+        """Repeat a failed trial to confirm it, and return the attempt to report.
 
         The crash state may lack one write but contain later writes. In that case, bisect the later writes to find the
         first one that causes the failure.
         """
-        for _ in range(_CONFIRMATIONS):
+        point, crash = plan.point, self._crash
+        assert point
+
+        def repeat() -> Attempt:
             again, met = self._attempt(point, crash)
-            if again.outcome is Outcome.FAIL or met.unsynced == crash.unsynced:
-                break
-        if again.outcome is not Outcome.FAIL:
-            trial.outcome = Outcome.FLAKY
-            trial.notes.append(f"did not come back on a fresh disk: {again.outcome}")
-            return trial
-        failed = [trial]
+            return Attempt(again, has_deviated=met.unsynced != crash.unsynced)
 
         def fails(last: int) -> bool:
             shorter, _ = self._attempt(point, replace(crash, state=crash.state.before(last + 1)))
-            failed.extend([shorter] * (shorter.outcome is Outcome.FAIL))
+            if shorter.outcome is Outcome.FAIL:
+                failed.trial = shorter
             return shorter.outcome is Outcome.FAIL
 
-        bisect.bisect_left(crash.overtakers[:-1], True, key=fails)
-        return failed[-1]
+        if (
+            confirm(failed, partial(watched, repeat), "on a fresh disk", self.result).trial.outcome
+            is Outcome.FAIL
+        ):
+            bisect.bisect_left(crash.overtakers[:-1], True, key=fails)
+        return failed
 
     def _run(self, point: Point | None, crash: Crash | None, search: Search | None = None) -> Trial:
         """Run the scenario and the check. Raises FailsWithoutFault."""

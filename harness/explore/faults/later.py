@@ -61,7 +61,7 @@ class LaterExchanges:
         """
         runner, points = self._runner, []
         if self._seen_after:
-            runner.end_cluster()
+            runner.cluster.end()
             runner.ensure_cluster()
         for number in later_runs(runner.recover_s):
             if number >= max(self._seen_after.values(), default=0) and not self._unexplained:

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import math
+import statistics
+from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from enum import IntEnum
+from random import Random
 
 from crosswind.harness.explore.faults.points import Name, name_of
+from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.explore.search.queue import Round
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message, Point
 
@@ -13,6 +19,9 @@ from crosswind.reports.exploration.result import Message, Point
 _FAULTS = ("lose-reply", "crash", "error-reply", "restart", "close", "lose-request")
 # These wait for a timeout of the caller.
 _SLOW = ("late-reply", "hang")
+_KILLS = ("crash", "restart")
+# Below this, differences in cost are mostly noise.
+_CHEAP_S = 1.0
 
 
 class _Kind(IntEnum):
@@ -47,6 +56,57 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
         firsts.setdefault((point.link, point.request), point)
     leading = {*firsts.values()}
     return sorted(ranked, key=lambda it: (it.first_run, it not in leading))
+
+
+def in_rounds(
+    points: Sequence[Point], seen: Sequence[Message], timers: Collection[Name], draws: Random | None
+) -> list[tuple[int, Point]]:
+    """Return each fault point with its round, in the order in which to try them.
+
+    draws: shuffles the rounds after the first
+    """
+    kinds, rounds, begun = _kinds(seen, timers), list[tuple[int, Point]](), set[object]()
+    # A reply is numbered among those with its outcome, so its number need not be that of its request.
+    replied = {(it.link, it.request) for it in points if it.message[0] == "reply" and it.fault not in _SLOW}
+    for point in likely_first(points, seen, timers):
+        side, label = point.message
+        kind = kinds.get((point.source, point.target, side, label), _Kind.WRITE)
+        exchange = point.link, label, point.nth
+        is_first = exchange not in begun and (side == "reply" or (point.link, point.request) not in replied)
+        begun.add(exchange)
+        if point.first_run or point.later:
+            number = Round.LAST
+        elif kind is _Kind.WRITE:
+            number = Round.FIRST if is_first else Round.WRITES
+        else:
+            number = Round.READS if kind is _Kind.READ else Round.REST
+        rounds.append((number, point))
+    return sorted(rounds, key=lambda it: (it[0], draws.random() if draws and it[0] else 0))
+
+
+class Costs:
+    """The measured times of the faults that restart a role or wait for a timeout, beside those of the others."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._seconds: dict[tuple[str, str], float] = {}
+        self._quick_s: deque[float] = deque(maxlen=20)
+
+    def measure(self, point: Point, seconds: float) -> None:
+        if point.fault in (*_SLOW, *_KILLS):
+            self._seconds[point.fault, point.link] = seconds
+        else:
+            self._quick_s.append(seconds)
+
+    def delay(self, point: Point) -> int:
+        """Return by how many rounds a fault comes later: one for each doubling of its time above the usual."""
+        if point.fault not in (*_SLOW, *_KILLS):
+            return 0
+        estimate_s = self._cluster.late_s if point.fault in _SLOW else self._cluster.start_s
+        usual_s = max(_CHEAP_S, 2 * statistics.median(self._quick_s or [0]))
+        return math.ceil(
+            math.log2(max(1, self._seconds.get((point.fault, point.link), estimate_s) / usual_s))
+        )
 
 
 def _kinds(seen: Sequence[Message], timers: Collection[Name]) -> dict[Name, _Kind]:

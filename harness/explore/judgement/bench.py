@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import pairwise
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules, folder
 from crosswind.harness.explore.judgement.replies import with_status
@@ -37,6 +38,15 @@ class Run:
     calls: Sequence[str] = ()
     messages: Sequence[Message] = ()
     seconds: float = 0.0
+
+    @property
+    def pause_s(self) -> float:
+        """Return the longest time without a message of the actions, such as a sleep before the first query."""
+        own = [it.time_s for it in self.messages if it.source == CLIENT]
+        if not own:
+            return self.seconds
+        times = [it.time_s for it in self.messages if own[0] <= it.time_s <= own[-1] and not it.is_repeat]
+        return max([self.seconds - (own[-1] - own[0]), *(b - a for a, b in pairwise(times))])
 
 
 class Bench:
@@ -148,7 +158,7 @@ class Bench:
                 return state
             time.sleep(_POLL_S)
             before, state = state, self.read()
-            if _work(state) != _work(before):
+            if state != before and _work(state) != _work(before):
                 if not within_s:  # no fault has delayed it
                     self.is_late, self.gap_s = True, max(self.gap_s, time.monotonic() - changed_s)
                 changed_s = time.monotonic()

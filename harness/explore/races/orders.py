@@ -3,8 +3,8 @@
 An order is identified by a prefix of steps. After the prefix, each actor runs for as long as it can. Each trial shows
 the points at which another actor could have run instead. Each such point gives the prefix of a new order.
 
-A switch stops an actor that could continue. Among orders with equally many switches, those that switch at a conflicting
-step (one that uses another actor's table or key) are tried first, and those with slow replies last. An order without
+A switch stops an actor that could continue. The first round stops each actor where it has read and is about to write.
+Switches at other conflicting steps (which use another actor's table or key) follow, and slow replies. An order without
 conflicts is still tried, since views and triggers can hide tables. If actors run the same function, only orders in
 which the first of them starts first are tried. Faults are tried before the orders with two switches.
 
@@ -17,8 +17,10 @@ import heapq
 import itertools
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from random import Random
 
+from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.schedule import MOST_POLLS, NAMES, POLLING_S, Choice
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
@@ -43,12 +45,13 @@ _Access = tuple[str, int | None, bool]
 
 @dataclass(frozen=True, slots=True, order=True)
 class Order:
-    """An order of steps to try. Orders that sort lower are tried first.
+    """An order of steps to try.
 
     switches: how often the order stops an actor that could continue
     rank: a sort key. It is lower if the switches occur at conflicting steps
     seen: the steps of the earlier trial from which this order was derived, as (turn, label) pairs
     at, actor: this order repeats the first `at` of those steps, and then gives the turn to `actor`
+    is_likely: whether it belongs to the first round
     """
 
     switches: int = 0
@@ -57,6 +60,15 @@ class Order:
     seen: Sequence[tuple[str, str]] = field(default=(), compare=False)
     at: int = 0
     actor: str = ""
+    is_likely: bool = field(default=False, compare=False)
+
+    @property
+    def round(self) -> int:
+        if self.is_likely:
+            return Round.FIRST
+        if self.switches > 1 or self.rank > _RANKS[AT_ONCE]:
+            return Round.REST + max(0, self.switches - 1)
+        return Round.WRITES if self.rank < 2 else Round.READS
 
     @property
     def beginning(self) -> str:
@@ -77,12 +89,24 @@ class Order:
 
 
 class Orders:
-    """The queue of untried orders. Each order is added to the coverage account as soon as it is discovered."""
+    """The queue of untried orders. Each order is added to the coverage account as soon as it is discovered.
 
-    def __init__(self, most_switches: int, account: Account, fault: Point | None = None) -> None:
+    by_rounds: whether likely orders go before those with fewer switches. draws: shuffles the rounds after the first
+    """
+
+    def __init__(
+        self,
+        most_switches: int,
+        account: Account,
+        fault: Point | None = None,
+        *,
+        by_rounds: bool = False,
+        draws: Random | None = None,
+    ) -> None:
+        self._by_rounds, self._draws = by_rounds, draws
         self._most, self._account, self.fault = most_switches, account, fault
         self._unit = FAULTS if fault else ORDERS
-        self._queue: list[Order] = []
+        self._queue: list[tuple[tuple[float, ...], Order]] = []
         self._numbers = itertools.count(1)
         # The fewest switches of an order that was taken, and not tried.
         self._missed = most_switches + 1
@@ -90,7 +114,7 @@ class Orders:
         self._endless: set[tuple[str, ...]] = set()
         self._paired: set[frozenset[tuple[str, str, int]]] = set()
         if fault is None:
-            self._add(Order())
+            self._add(Order(is_likely=True))
 
     def recovery(self, fault: Point, choices: Sequence[Choice], hit_at: int) -> Orders:
         """Return the orders that branch from a trial after its fault was triggered. Each has at most one switch."""
@@ -104,15 +128,24 @@ class Orders:
 
     @property
     def next_switches(self) -> int:
-        return self._queue[0].switches if self._queue else self._most + 1
+        return self._queue[0][1].switches if self._queue else self._most + 1
+
+    @property
+    def next_round(self) -> int:
+        return self._queue[0][1].round if self._queue else Round.REST
+
+    @property
+    def likely(self) -> int:
+        """Return how many orders of the first round are left."""
+        return sum(it.is_likely for _, it in self._queue)
 
     @property
     def bound(self) -> int:
         """Return the largest n such that all orders with at most n switches were tried, or -1 if there is none."""
-        return min(self._missed, self.next_switches) - 1
+        return min([self._missed, *(it.switches for _, it in self._queue)]) - 1
 
     def take(self) -> Order:
-        return heapq.heappop(self._queue)
+        return heapq.heappop(self._queue)[1]
 
     def leave_out(self, order: Order, reason: str, choices: Sequence[Choice] = ()) -> None:
         """Record in the coverage account that an order was not checked.
@@ -142,7 +175,13 @@ class Orders:
     def _add(self, order: Order) -> None:
         if order.switches <= self._most:
             self._account.add(self._unit, self._case(order))
-            heapq.heappush(self._queue, order)
+            if not self._by_rounds:
+                key: tuple[float, ...] = order.switches, not order.is_likely
+            elif order.is_likely:  # the switches of one actor come before the other actor gets to start
+                key = Round.FIRST, -order.switches
+            else:
+                key = order.round, self._draws.random() if self._draws else 0
+            heapq.heappush(self._queue, (key, order))
 
     def _note_endless(self, choice: Choice) -> None:
         """Record a gap in coverage for a polling loop that was cut off before it ended.
@@ -165,6 +204,7 @@ class Orders:
             for access in accesses[at]:
                 spans[choice.actor].setdefault(access, [at, at])[1] = at
         spent = [0, *itertools.accumulate(it.switches for it in choices)]
+        branches = []
         for at in range(order.at, len(choices)):
             choice = choices[at]
             for mark, cost, steps, turn in self._marked(choices, at, seen):
@@ -189,7 +229,10 @@ class Orders:
                 if actor in choice.alike:
                     self._account.leave_out(self._unit, self._case(new), _ALIKE, Effect.NONE)
                 else:
-                    self._add(new)
+                    branches.append(new)
+        likely = _likeliest(branches, choices) if order.is_likely and not order.switches else set()
+        for new in branches:
+            self._add(replace(new, is_likely=new.number in likely))
 
     def _marked(
         self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]]
@@ -220,6 +263,44 @@ class Orders:
                     [*seen[:at], (choice.actor + AT_ONCE, choice.label)],
                     other.actor,
                 )
+
+
+def _likeliest(branches: Sequence[Order], choices: Sequence[Choice]) -> set[int]:
+    """Return the numbers of those branches of a serial order that belong to the first round.
+
+    They let another actor start, or switch between a read and a write. If there is no such write, the best other
+    switch takes its place, so that the actors overlap.
+    """
+    windows, switching = {*_writes_after_reads(choices)}, [it for it in branches if it.switches]
+    chosen = [it for it in switching if it.at in windows] or sorted(switching)[:1]
+    return {it.number for it in (*chosen, *(it for it in branches if not it.at))}
+
+
+def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
+    """Yield the steps at which an actor writes, and may rely on something that it has read before.
+
+    That is so if it has read the same table since it last wrote it, or since its last write a table that another actor
+    writes. A view can hide both, so its first write after a read counts too. A loop counts once.
+    """
+    for actor in dict.fromkeys(it.actor for it in choices):
+        theirs = [*{access for it in choices if it.actor != actor for access in _accesses(it)}]
+        unwritten, recent, labels = set[_Access](), set[_Access](), set[str]()
+        for at, choice in enumerate(choices):
+            if choice.actor != actor or not choice.is_request:
+                continue
+            accesses = _accesses(choice)
+            if not any(writes for *_, writes in accesses):
+                unwritten.update(accesses)
+                recent.update(accesses)
+                continue
+            relies = (
+                _conflict([*unwritten], accesses) or _conflict([*recent], theirs) or (recent and not labels)
+            )
+            if relies and choice.label not in labels:
+                labels.add(choice.label)
+                yield at
+            unwritten -= {(server, table, False) for server, table, _ in accesses}
+            recent.clear()
 
 
 def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:

@@ -1,14 +1,4 @@
-"""Holds the result of one attempt at a trial, and decides whether the host machine may have caused a failure.
-
-A failed trial is repeated. If the repetition does not fail, the trial's outcome depends on the first failure:
-
-- A missed deadline while the machine stalled: the trial gets the outcome of the repetition.
-- A missed deadline while other clusters ran, or a wrong answer during a stall: the trial gets the outcome of the
-  repetition, and a gap in coverage is reported.
-- Any other failure: the trial is FLAKY.
-
-If the repetition itself misses a deadline during a stall, it is run again. After three such tries the trial is FLAKY.
-"""
+"""One attempt at a trial: its plan, the protocol of the runners that carry it out, and its result."""
 
 from __future__ import annotations
 
@@ -16,13 +6,13 @@ import contextlib
 import re
 import threading
 import time
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import Any, Protocol
 
-from crosswind.clusters.machine.addresses import Pair
-from crosswind.harness.explore.faults.recovery import Call
-from crosswind.harness.explore.running.runner import Runner
-from crosswind.reports.exploration.result import Message, Point, Trial
+from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.scripted.schedule import Trace
+from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
 
 # The machine has stalled if it kept a timer waiting for so long, as in hunts.
 STALL_S = 1.0
@@ -30,23 +20,56 @@ _BEAT_S = 0.1
 _OF_TIME = re.compile(r"^(NotInTime|Stuck)\b|time(d )?out|deadline", re.IGNORECASE)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class Plan:
+    """A trial to make: a fault, the first steps of an order, or both.
+
+    runner:  the number of the runner that makes it. is_for_jobs: whether a job may make the first attempt
+    repeats: an earlier attempt at this trial. The repetition must not depend on what earlier faults have left
+    is_brief: whether to discard the messages of an order that passes
+    """
+
+    point: Point | None
+    order: str = ""
+    runner: int = 0
+    is_for_jobs: bool = False
+    repeats: Trial | None = None
+    is_brief: bool = True
+
+    @property
+    def name(self) -> str:
+        return Trial(self.point, order=self.order).name or "the first order"
+
+
 @dataclass(slots=True)
 class Attempt:
-    """A trial, and the state of its `Runner` afterwards. The attempt may have run in another process.
+    """A trial, and what its runner has seen. The attempt may have run in another process.
 
+    faulted, next_run, messages: the messages of the run with the fault, of the next run, and of the whole trial
+    runs:    how often the runner has run its scenario. trace: the steps of an order
     was_hit: whether an earlier fault had hit the cluster. is_crowded: whether other clusters ran at the same time
-    stall_s: the longest stall of the machine during the attempt, or 0
+    has_deviated: whether the run took another course than planned, so that a pass says nothing about the plan
+    seconds: its share of the search's time. stall_s: the longest stall of the machine during the attempt, or 0
     """
 
     trial: Trial
-    was_hit: bool
-    faulted: list[Message]
-    next_run: list[Message]
-    messages: list[Message]
-    runs: int
-    strangers: dict[Pair, None]
-    stall_s: float
+    faulted: list[Message] = field(default_factory=list)
+    next_run: list[Message] = field(default_factory=list)
+    messages: list[Message] = field(default_factory=list)
+    runs: int = 0
+    trace: Trace = field(default_factory=Trace)
+    was_hit: bool = False
     is_crowded: bool = False
+    has_deviated: bool = False
+    seconds: float = 0.0
+    stall_s: float = 0.0
+
+    @property
+    def needs_another(self) -> bool:
+        """Tell whether the trial failed, or hit nothing and an earlier fault or a parallel cluster may be why."""
+        if (point := self.trial.point) and self.trial.outcome is Outcome.NOT_HIT:
+            return (point.regular or point.later) and (self.was_hit or self.is_crowded)
+        return self.trial.outcome is Outcome.FAIL
 
     @property
     def is_late(self) -> bool:
@@ -61,13 +84,40 @@ class Attempt:
         return "beside other clusters" if self.is_crowded and self.is_late else ""
 
 
-def attempt(runner: Runner, point: Point, expected: Collection[Call]) -> Attempt:
-    """Run a trial. expected: the calls that must occur again afterwards"""
-    was_hit = runner.was_hit
+class TrialRunner(Protocol):
+    """Makes trials: with assertions and fresh clusters, or with the stores as the judge and resets.
+
+    number: its place among the runners of a search. knowledge: what its copy in a job must know before a trial
+    """
+
+    cluster: Cluster
+    number: int
+    knowledge: Any
+
+    @property
+    def fresh(self) -> str:
+        """Return where a repetition runs, such as "on a fresh cluster"."""
+
+    def run(self, plan: Plan) -> Attempt: ...
+
+    def close(self) -> None: ...
+
+
+def attempt(runner: TrialRunner, plan: Plan) -> Attempt:
+    """Make one attempt at a trial."""
+    was_hit = runner.cluster.was_hit
+    made = watched(lambda: runner.run(plan))
+    made.was_hit = was_hit
+    return made
+
+
+def watched(run: Callable[[], Attempt]) -> Attempt:
+    """Make an attempt, and measure its time and the stalls of the machine."""
+    began_s = time.monotonic()
     with _stalls() as stalls:
-        trial = runner.trial(point, run_again=True, expected=expected)
-    runs = runner.faulted, runner.next_run, runner.messages
-    return Attempt(trial, was_hit, *runs, runner.runs, runner.strangers, max(stalls, default=0.0))
+        made = run()
+    made.seconds, made.stall_s = time.monotonic() - began_s, max(stalls, default=0.0)
+    return made
 
 
 @contextlib.contextmanager

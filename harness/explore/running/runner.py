@@ -7,23 +7,20 @@ import itertools
 import time
 from collections.abc import Callable, Collection, Iterator
 
-from crosswind.clusters.errors import ClusterError
-from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.proxies.taps import LATE_S
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.faults.points import Name, name_of
 from crosswind.harness.explore.faults.recovery import Call, calls_in
+from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.client_errors import reached_client
-from crosswind.harness.explore.running.evidence import FAILURES, describe, log_lines
+from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.explore.running.evidence import FAILURES, describe
 from crosswind.harness.explore.running.scenario import Scenario
 from crosswind.harness.explore.running.standby import Standby
-from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import RECOVER_S, Message, Outcome, Point, Trial
-from crosswind.reports.secrets import Secrets, known
-from crosswind.system.description import Description
 
 # A system has recovered when it has sent nothing new for this long.
 CALM_S = 0.05
@@ -32,8 +29,10 @@ MOST_CALM_ROUNDS = 40
 PATIENCE_S = 2.0
 # How many runs at least wait for an exchange that only some runs have.
 LATER_RUNS = 10
-# The real labels, the names that come after the scenario has returned, those with first runs, and `recover_s`.
-Knowledge = tuple[dict[str, str], set[Name], set[Name] | None, float]
+WATCH_S = 0.5
+# The real labels, the names that come after the scenario has returned, those with first runs, `recover_s`, and the
+# regular calls.
+Knowledge = tuple[dict[str, str], set[Name], set[Name] | None, float, set[Call]]
 
 
 class FailsWithoutFault(Exception):
@@ -48,9 +47,10 @@ class Runner:
 
     faulted:   the messages of the last run with a fault, including the recovery
     next_run:  the messages of the following run. runs: how often the scenario has run
-    was_hit:   whether a fault has hit the current cluster
-    strangers: (calling role, address) for each call to a server that is not one of the system's roles
+    regular:   the calls that every run makes. A trial ends only when each has occurred again
     """
+
+    number = 0
 
     def __init__(
         self,
@@ -61,12 +61,7 @@ class Runner:
         recover_s: float = RECOVER_S,
     ) -> None:
         self._standby, self._scenario, self._watch_s = Standby(new_app), scenario, watch_s
-        self._late_s, self.recover_s = late_s, recover_s
-        self._stack = contextlib.ExitStack()
-        self._app: App
-        self._traffic: Traffic
-        self._running = False
-        self._labels: dict[str, str] = {}
+        self.cluster, self.recover_s = Cluster(self._standby.cluster, late_s), recover_s
         # The names seen after the scenario had returned, but for idle polls; and when it last returned.
         self._late: set[Name] = set()
         self._returned_s = 0.0
@@ -74,75 +69,50 @@ class Runner:
         self._ever_late: set[Name] | None = None
         self.faulted: list[Message] = []
         self.next_run: list[Message] = []
-        self.runs, self.was_hit = 0, False
-        self.strangers: dict[Pair, None] = {}
+        self.runs = 0
+        self.regular: set[Call] = set()
+        # {a regular call that has stopped after a fault: whether a fresh cluster keeps making it}
+        self._lasts: dict[Call, bool] = {}
 
     def start(self) -> Trial:
         """Start a fresh cluster and return its first run, which opens connections and loads scripts."""
-        self._start_cluster()
+        self.cluster.start()
         return self._watch()
 
     def ensure_cluster(self) -> None:
         """Start a fresh cluster, unless one runs."""
-        if not self._running:
-            self._start_cluster()
+        if not self.cluster.is_running:
+            self.cluster.start()
             # Where no watched run had a late exchange, the first run has none to wait for.
             self._watch(for_late=self._ever_late != set())
-
-    def _start_cluster(self) -> None:
-        self.end_cluster()
-        self._app = self._stack.enter_context(self._standby.cluster())
-        self._running = True
-        self._hide = self._secrets().hide
-        self._traffic = Traffic(self._app, self._hide, self._labels)
-        self._look_for_strangers(closely=not self._labels)  # the first cluster is that of the survey
-
-    def _secrets(self) -> Secrets:
-        """Return the system's secrets. Secrets in a Compose file are known only after the cluster has started."""
-        return known() if self.is_in_containers else Secrets(self._app.system)
 
     def close(self) -> None:
         """Stop the current cluster, and cancel the early start of the next one."""
         with contextlib.closing(self._standby):
-            self.end_cluster()
-
-    def end_cluster(self) -> None:
-        if self._running:
-            with contextlib.suppress(ClusterError):  # the end of the cluster reports that
-                self._look_for_strangers(closely=False)
-        self._running = self.was_hit = False
-        self._stack.close()
-
-    def _look_for_strangers(self, *, closely: bool) -> None:
-        calls = self._app.strangers(closely=closely)
-        self.strangers |= {(self._app.roles[node], address): None for node, address in calls}
+            self.cluster.end()
 
     @property
     def knowledge(self) -> Knowledge:
         """Return the data learned from runs without faults. A runner in another process needs this data for trials."""
-        return {**self._labels}, self._late, self._ever_late, self.recover_s
+        return {**self.cluster.labels}, self._late, self._ever_late, self.recover_s, self.regular
 
     @knowledge.setter
-    def knowledge(self, said: Knowledge) -> None:
-        labels, self._late, self._ever_late, self.recover_s = said
-        self._labels |= labels
+    def knowledge(self, known: Knowledge) -> None:
+        labels, self._late, self._ever_late, self.recover_s, self.regular = known
+        self.cluster.labels |= labels
 
     @property
     def fresh(self) -> str:
-        return "with a fresh key" if self._app.external else "on a fresh cluster"
-
-    @property
-    def is_in_containers(self) -> bool:
-        return not Description.of(self._app.system).is_local
+        return "with a fresh key" if self.cluster.app.external else "on a fresh cluster"
 
     @property
     def roles(self) -> list[str]:
-        return list(dict.fromkeys(self._app.roles.values()))
+        return self.cluster.roles
 
     @property
     def messages(self) -> list[Message]:
         """Return all messages of the last trial."""
-        return self._traffic.messages
+        return self.cluster.traffic.messages
 
     @property
     def patience_s(self) -> float:
@@ -150,19 +120,16 @@ class Runner:
         return self._watch_s + PATIENCE_S
 
     def immortal(self) -> set[str]:
-        """Return the names that `crash` and `restart` cannot kill: the test's client and the external servers."""
-        return {CLIENT, *self._app.external}
+        return self.cluster.immortal()
 
     def unseen(self) -> list[str]:
-        """Return warnings about traffic that was not recorded in the runs so far."""
-        too_many = ["a run had more exchanges than the log holds; explore a smaller scenario"]
-        return [*self._app.bypasses(), *too_many * self._traffic.overflowed]
+        return self.cluster.unseen()
 
     def survey(self) -> list[Trial]:
         """Run the scenario twice without faults. Two runs are needed, since timers may add exchanges to only one."""
         self._late = set()
         runs = [self._watch(), self._watch()]
-        self._look_for_strangers(closely=False)
+        self.cluster.look_for_strangers(closely=False)
         # A timer that both runs have met fires at least once in such a time.
         self.recover_s = max(self.recover_s, round(sum(run.seconds for run in runs), 1))
         return runs
@@ -172,7 +139,7 @@ class Runner:
 
         Wait for them only if an earlier run had messages that arrived after the scenario had returned.
         """
-        self._traffic.read()
+        self.cluster.traffic.read()
         again: list[Message] = []
         until_s = time.monotonic() + self.patience_s
         # A poll is known as one when it repeats. A name that has come three times without that is none.
@@ -180,7 +147,7 @@ class Runner:
             sum(3 if it.is_repeat else 1 for it in again if name_of(it) == name) < 3 for name in self._late
         ):
             time.sleep(CALM_S)
-            again += self._traffic.read()
+            again += self.cluster.traffic.read()
         polls = {name_of(it) for it in again if it.is_repeat}
         self._late -= polls
         self._ever_late = self._ever_late and self._ever_late - polls
@@ -190,10 +157,10 @@ class Runner:
         """Run the scenario without a fault. Raises FailsWithoutFault."""
         with self._recording(Trial(None)) as trial:
             self._run()
-            self._traffic.read()
+            self.cluster.traffic.read()
             if for_late:
                 time.sleep(self._watch_s)
-                self._late |= {name_of(it) for it in self._traffic.read() if not it.routine}
+                self._late |= {name_of(it) for it in self.cluster.traffic.read() if not it.routine}
                 self._ever_late = self._late.union(self._ever_late or ())
             self._calm()
         if trial.error:
@@ -210,6 +177,23 @@ class Runner:
             raise FailsWithoutFault(trial)
         return {*calls} - {*missing}
 
+    def run(self, plan: Plan) -> Attempt:
+        """Run the trial of a fault. A regular call that stops is no failure if it also stops without faults."""
+        assert plan.point
+        if not self.runs:  # in a job, a trial of the first run must know the roles too
+            self.ensure_cluster()
+        if plan.repeats and self.cluster.was_hit:
+            self.cluster.end()
+        expected = {it for it in self.regular if self._lasts.get(it, True)}
+        trial = self.trial(plan.point, run_again=True, expected=expected)
+        made = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
+        if doubted := {*trial.vanished} - self._lasts.keys():
+            lasting = self.lasting(doubted)
+            self._lasts |= {it: it in lasting for it in doubted}
+            if doubted - lasting:
+                return self.run(plan)
+        return made
+
     def trial(self, point: Point, *, run_again: bool = False, expected: Collection[Call] = ()) -> Trial:
         """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
@@ -217,12 +201,10 @@ class Runner:
         """
         if not point.first_run:
             self.ensure_cluster()
-        roles = dict.fromkeys([CLIENT, *self.roles, *self._app.names])
-        if not {end for it in point.faults for end in (it.source, it.target)} <= roles.keys():
-            raise PlanError(f"the trial '{point}' names an unknown role; there are: {', '.join(roles)}")
+        self.cluster.expect_roles(point)
         for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(2):
             if point.first_run:
-                self._start_cluster()
+                self.cluster.start()
             else:
                 self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
@@ -249,49 +231,43 @@ class Runner:
         """
         with self._recording(Trial(before.point, hit=before.hit)) as trial:
             self._run_again(trial)
-            self._expect(trial, {*expected} - calls_in(self._traffic.messages), within_s)
+            self._expect(trial, {*expected} - calls_in(self.cluster.traffic.messages), within_s)
         return trial if trial.error else None
 
     def _inject(self, point: Point, trial: Trial, run_again: bool, *, idles: bool) -> None:
         faults: list[Block] = []
         returned = False
         try:
-            with contextlib.ExitStack() as blocks:
-                for each in point.faults:
-                    faults.append(blocks.enter_context(self._fault(each, faults[-1] if faults else None)))
+            with self.cluster.faults(trial, 2 * CALM_S if point.later else self.patience_s) as faults:
                 if idles:
                     self._await_poll(point)
                 for _ in range(point.runs):
                     self._run(lambda: _release(faults))
                 returned = True
-                self._traffic.read()
-                late = sum(bool(it.fault) for it in self._traffic.messages) < len(faults)
+                self.cluster.traffic.read()
+                late = sum(bool(it.fault) for it in self.cluster.traffic.messages) < len(faults)
             if late:
                 trial.after_checks = True
                 trial.notes.append("hit after the scenario's checks")
         except Exception as error:
-            self._traffic.read()
+            self.cluster.traffic.read()
             if returned and isinstance(error, NoEffect):
                 trial.outcome = Outcome.WAITED if any(it.waited for it in faults) else Outcome.NOT_HIT
             elif not returned and any(
-                fault.hit and reached_client(each, fault.error, error, self._traffic.messages)
+                fault.hit and reached_client(each, fault.error, error, self.cluster.traffic.messages)
                 for each, fault in zip(point.faults, faults, strict=False)
             ):
-                describe(trial, Outcome.CLIENT_ERROR, error, self._hide)
+                describe(trial, Outcome.CLIENT_ERROR, error, self.cluster.hide)
                 trial.saw_fault = True
             else:
                 raise
-        finally:
-            trial.hit = any(it.hit for it in faults)
-            trial.notes += [f"the caller got {it.error}" for it in faults if it.error]
         if trial.hit:
-            self.was_hit = True
             self._recover(point, trial, faults, run_again)
 
     def _recover(self, point: Point, trial: Trial, faults: list[Block], run_again: bool) -> None:
         """Wait for the recovery from faults that have hit, and check it by a run without a fault."""
         self._calm()
-        self.faulted = [*self._traffic.messages]
+        self.faulted = [*self.cluster.traffic.messages]
         for each, fault in zip(point.faults, faults, strict=True):
             if trial.saw_fault and (each.fault, each.source) == ("hang", CLIENT):
                 fault.release()
@@ -303,29 +279,10 @@ class Runner:
         if run_again or trial.saw_fault:
             self._run_again(trial)
 
-    def _fault(self, point: Point, after: Block | None) -> Block:
-        return self._app.fault(
-            point.fault,
-            point.source,
-            point.target,
-            at=self._real(point.label),
-            exact=True,
-            nth=point.nth,
-            distinct=point.distinct,
-            wait_s=2 * CALM_S if point.later else self.patience_s,
-            before=point.before,
-            after=after,
-            late_s=self._late_s,
-        )
-
-    def _real(self, label: str) -> str:
-        name, arrow, outcome = label.rpartition(" -> ")
-        return self._labels.get(label) or self._labels.get(name, name) + arrow + outcome
-
     def _run(self, unblock: Callable[[], object] = bool) -> None:
         self.runs += 1
         try:
-            self._scenario.run(self._app, unblock)
+            self._scenario.run(self.cluster.app, unblock)
         finally:
             self._returned_s = time.monotonic()
 
@@ -355,17 +312,17 @@ class Runner:
                 self._run()
                 run_s = time.monotonic() + self.patience_s
             time.sleep(CALM_S)
-            missing -= calls_in(self._traffic.read())
+            missing -= calls_in(self.cluster.traffic.read())
         return sorted(missing)
 
     def _await_poll(self, point: Point) -> None:
         """Wait until an idle caller has polled twice. The scenario's polls are then numbered after these two."""
         name, until_s = (point.source, point.target, *point.message), time.monotonic() + self.patience_s
-        self._traffic.read()  # these may have come before the fault was set
+        self.cluster.traffic.read()  # these may have come before the fault was set
         polls = 0
         while polls < 2 and time.monotonic() < until_s:
             time.sleep(CALM_S / 5)
-            polls += sum(name_of(it) == name for it in self._traffic.read())
+            polls += sum(name_of(it) == name for it in self.cluster.traffic.read())
 
     def await_late_work(self) -> None:
         """Wait for the exchanges that arrive after the scenario has returned, and add them to the last run.
@@ -374,7 +331,7 @@ class Runner:
         """
         if self._late:
             time.sleep(max(0, self._returned_s + self._watch_s - time.monotonic()))
-            self._traffic.read()
+            self.cluster.traffic.read()
 
     def _await_stragglers(self, point: Point) -> None:
         """Wait until the previous run can no longer send an exchange that matches `point`.
@@ -387,29 +344,29 @@ class Runner:
 
     def _calm(self) -> None:
         """Wait until the roles have restarted and reconnected, and only repeated polls remain in the traffic."""
-        self._app.settle()
-        self._traffic.read()
+        self.cluster.app.settle()
+        self.cluster.traffic.read()
         seen: set[Name] = set()
         for _ in range(MOST_CALM_ROUNDS):
             time.sleep(CALM_S)
-            names = {*map(name_of, self._traffic.read())}
+            names = {*map(name_of, self.cluster.traffic.read())}
             if names <= seen:
                 break
             seen |= names
-        self._app.settle()
+        self.cluster.app.settle()
 
     @contextlib.contextmanager
     def _recording(self, trial: Trial, *, brief: bool = False) -> Iterator[Trial]:
         """Record the block as a trial. If it fails, end the cluster. brief: keep no evidence of a pass"""
-        app, began_s, restarts = self._app, time.monotonic(), len(self._app.restarts)
-        self._traffic.begin()
+        app, began_s, restarts = self.cluster.app, time.monotonic(), len(self.cluster.app.restarts)
+        self.cluster.traffic.begin()
         self.faulted, self.next_run = [], []
         try:
             yield trial
         except PlanError:
             raise
         except FAILURES as error:
-            describe(trial, Outcome.FAIL, error, self._hide)
+            describe(trial, Outcome.FAIL, error, self.cluster.hide)
         trial.seconds = time.monotonic() - began_s
         trial.notes += dict.fromkeys(
             f"{it['node']} exited and was restarted" for it in app.restarts[restarts:]
@@ -417,17 +374,13 @@ class Runner:
         if trial.broke_next_run:
             trial.notes.append("in the next run after the fault")
         if trial.outcome is Outcome.FAIL or (trial.point is None and not brief):
-            self._traffic.read()
-            trial.messages = [*self._traffic.messages]
+            self.cluster.traffic.read()
+            trial.messages = [*self.cluster.traffic.messages]
             trial.notes += {it.problem: None for it in trial.messages if it.protocol == "tls" and it.problem}
-            trial.logs = {
-                name: log_lines(app.output(name), self._hide)
-                for name in app.names
-                if name not in app.external
-            }
+            trial.logs = self.cluster.logs(app.names)
         if trial.outcome is Outcome.FAIL:
             with contextlib.suppress(Crashed):  # the trial has failed already
-                self.end_cluster()
+                self.cluster.end()
 
 
 def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Protocol
+
 from crosswind.clusters.proxies.link_names import expect_roles, parse_links
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.faults.points import unnamed_links
+from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.runner import Runner
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Effect
-from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Trial
+from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Message, Trial
 
 
 def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bool = True) -> list[Trial]:
@@ -18,31 +22,39 @@ def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bo
     Return the warm-up run and, with `twice`, two more runs.
     """
     progress.doing("running the scenario without faults")
-    runs = [runner.start()]
-    result.roles = runner.roles
+    runs = [runner.start(), *(runner.survey() if twice else [])]
+    result.baseline, result.recover_s = runs[-1], runner.recover_s
+    note_unseen(runner.cluster, result, [it for run in runs for it in run.messages])
+    return runs
+
+
+def note_unseen(cluster: Cluster, result: Exploration, messages: Sequence[Message]) -> None:
+    """Record gaps for the traffic that has no names, or that went around the proxies. Raises PlanError."""
+    result.roles = cluster.roles
     try:
         expect_roles("allow_gaps", parse_links("allow_gaps", result.allowed_links), [CLIENT, *result.roles])
     except ValueError as error:
         raise PlanError(str(error)) from None
-    runs += runner.survey() if twice else []
-    result.baseline, result.recover_s = runs[-1], runner.recover_s
-    for link, said in unnamed_links([it for run in runs for it in run.messages]).items():
-        result.note_gap(*link, said)
-    for sentence in runner.unseen():
+    for link, sentence in unnamed_links(messages).items():
+        result.note_gap(*link, sentence)
+    for sentence in cluster.unseen():
         result.account.leave_out(BLIND_SPOTS, sentence, sentence, Effect.UNKNOWN)
-    return runs
 
 
-def note_strangers(runner: Runner, result: Exploration, other_remedy: str = "") -> None:
+class HasCluster(Protocol):
+    cluster: Cluster
+
+
+def note_strangers(runner: HasCluster, result: Exploration, other_remedy: str = "") -> None:
     """Record a gap in coverage for each call to a server that is not one of the system's roles.
 
     other_remedy: the advice to give in a search that does not support `External` roles
     """
-    for role, address in runner.strangers:
+    for role, address in runner.cluster.strangers:
         remedy = f'make it one with crosswind.External("{address}"), and give {role} its {{placeholder}}'
         if address.startswith(("/", "@")):
             remedy = "make it one with crosswind.External, and reach it by TCP"
-        elif runner.is_in_containers:
+        elif runner.cluster.is_in_containers:
             remedy = "add a service in its place in a second Compose file, or allow this gap"
         said = f"{role} calls {address}, which is no role, so no fault reaches that link; {other_remedy or remedy}"
         result.note_gap(role, address, said)

@@ -15,19 +15,15 @@ from crosswind.harness.scripted.clusters import system_of
 from crosswind.system.description import Description
 
 
-def limits_of(fail_fast: object, time_limit_s: float | None) -> Limits:
-    """Return the limits of a search. Raises PlanError."""
-    if time_limit_s is not None:
-        check_times(None, time_limit_s=time_limit_s)
-    if fail_fast not in (None, True, False):
-        raise PlanError(f"fail_fast={fail_fast!r}: expected True or False")
+def limits_of(fail_fast: bool | None, time_limit_s: float | None) -> Limits:
+    """Return the limits of a search. By default it ends at its first failure if pytest does."""
     return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s)
 
 
-def check_times(budget_s: float | None, **times: float) -> None:
-    """Raise PlanError for a time that makes no sense."""
-    for name, value in (times if budget_s is None else times | {"budget_s": budget_s}).items():
-        if not isinstance(value, (int, float)) or not 0 < value < math.inf:
+def check_times(**times: float | None) -> None:
+    """Raise PlanError for a time that is given and makes no sense."""
+    for name, value in times.items():
+        if value is not None and not (isinstance(value, (int, float)) and 0 < value < math.inf):
             raise PlanError(f"{name}={value!r}: expected a number of seconds above 0")
 
 

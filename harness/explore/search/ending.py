@@ -10,8 +10,6 @@ from pathlib import Path
 
 from crosswind.clusters.user.decryption import NotDecrypted
 from crosswind.harness.defaults import SESSION
-from crosswind.harness.explore.running.runner import Runner
-from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.search.stopping import AT_CTRL_C, Limits, Stopped, note_stop
 from crosswind.harness.scripted import Crashed, NoEffect
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
@@ -19,18 +17,20 @@ from crosswind.reports.exploration.result import Exploration
 
 
 def search_within(
-    limits: Limits, search: Callable[[], None], result: Exploration, progress: Progress, runner: Runner
+    limits: Limits, search: Callable[[], None], result: Exploration, close: Callable[[], None]
 ) -> None:
-    """Run a search. If a limit or Ctrl-C ends it early, record what was not tried. Only Ctrl-C is raised again."""
+    """Run a search. If a limit or Ctrl-C ends it early, record what was not tried. Only Ctrl-C is raised again.
+
+    close: ends the cluster
+    """
     try:
         with limits.interrupting():
             search()
     except KeyboardInterrupt as stop:
         result.finished = isinstance(stop, Stopped)
         note_stop(result, str(stop) if result.finished else AT_CTRL_C)
-        progress.record_suspects()
         with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
-            runner.close()
+            close()
         if not result.finished:
             raise
 

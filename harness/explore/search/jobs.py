@@ -2,7 +2,7 @@
 
 The workers are forked, since a scenario is often a closure over fixtures. They are forked before the first cluster
 starts, so they inherit none of its threads and pipes, and nothing that the scenario has opened. Workers do not decide
-that a trial failed. If a trial does not pass, the explorer repeats it on its own cluster while the workers are idle.
+that a trial failed. If a trial does not pass, the search repeats it on its own cluster while the workers are idle.
 """
 
 from __future__ import annotations
@@ -14,17 +14,15 @@ import sys
 import threading
 import time
 import warnings
-from collections.abc import Collection
+from collections.abc import Iterator, Sequence
 from multiprocessing.connection import Connection, Pipe, wait
 from typing import NoReturn
 
 from crosswind.clusters.machine import scratch
+from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, read_machine
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.faults.recovery import Call
-from crosswind.harness.explore.running.attempt import Attempt, attempt
-from crosswind.harness.explore.running.runner import Runner
-from crosswind.reports.exploration.result import Point
+from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
 
 MOST_JOBS, MOST_AUTOMATIC = 32, 8
 # How long a process may take to end its cluster. After that it is killed, and the cluster's supervisor cleans up.
@@ -46,15 +44,27 @@ def count_jobs(jobs: object) -> int:
 class Jobs:
     """The worker processes of one exploration. With a single job there are none.
 
+    runners:  the runners of the search by their numbers. They share one cluster
     problems: the reasons why processes have ended early
     """
 
-    def __init__(self, runner: Runner) -> None:
-        self._runner = runner
+    def __init__(self, runners: Sequence[TrialRunner]) -> None:
+        self._runners = runners
         self._pids: dict[Connection, int] = {}
         self._idle: list[Connection] = []
-        self._busy: dict[Connection, Point] = {}
+        self._busy: dict[Connection, Plan] = {}
         self.problems: list[str] = []
+
+    @contextlib.contextmanager
+    def running(self, count: int, warnings: list[str]) -> Iterator[Jobs]:
+        """Keep the processes during a search, and add their problems to its warnings."""
+        try:
+            self.start(count)
+            yield self
+            self.finish()
+        finally:
+            self.close()
+            warnings += [f"a job has ended early: {it}" for it in dict.fromkeys(self.problems)]
 
     def start(self, count: int) -> None:
         """Start the processes. Each starts its cluster when it gets its first trial."""
@@ -68,7 +78,7 @@ class Jobs:
                 with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
                     pid = os.fork()
                 if not pid:
-                    _serve(self._runner, theirs, parent)
+                    _serve(self._runners, theirs, parent)
             finally:
                 # The SIGINT of `close` can come just as a job begins or ends. The job must not return into the
                 # test's code then, where it would run the test's cleanups and remove its files.
@@ -86,32 +96,30 @@ class Jobs:
     def are_busy(self) -> bool:
         return bool(self._busy)
 
-    def begin(self, point: Point, expected: Collection[Call]) -> None:
+    def begin(self, plan: Plan) -> None:
         """Give a trial to an idle process."""
-        self._busy[pipe := self._idle.pop()] = point
+        self._busy[pipe := self._idle.pop()] = plan
         with contextlib.suppress(OSError):  # `collect` finds that it has ended
-            pipe.send((self._runner.knowledge, point, expected))
+            pipe.send((self._runners[plan.runner].knowledge, plan))
 
-    def collect(self) -> list[tuple[Point, Attempt | None]]:
+    def collect(self) -> list[tuple[Plan, Attempt | None]]:
         """Wait briefly, and return the finished attempts. An attempt is None if its process failed and has ended."""
-        ready, ended = wait([*self._busy], _POLL_S), list[tuple[Point, Attempt | None]]()
+        ready, ended = wait([*self._busy], _POLL_S), list[tuple[Plan, Attempt | None]]()
         for pipe in [it for it in self._busy if it in ready]:
             try:
-                answer: Attempt | str = pipe.recv()
+                answer: tuple[Attempt, dict[Pair, None]] | str = pipe.recv()
             except (EOFError, OSError):
                 answer = "its process has died"
-            if isinstance(answer, Attempt):
-                self._idle.append(pipe)
-                self._runner.strangers |= answer.strangers
-            else:
+            if isinstance(answer, str):
                 self.problems.append(answer)
-            ended.append((self._busy.pop(pipe), answer if isinstance(answer, Attempt) else None))
+                ended.append((self._busy.pop(pipe), None))
+                continue
+            made, strangers = answer
+            made.is_crowded, made.seconds = True, made.seconds / len(self._pids)
+            self._runners[0].cluster.strangers |= strangers
+            self._idle.append(pipe)
+            ended.append((self._busy.pop(pipe), made))
         return ended
-
-    def drain(self) -> None:
-        """Wait for the attempts that are under way, and drop them."""
-        while self._busy:
-            self.collect()
 
     def finish(self) -> None:
         """Let the idle processes stop their clusters. That may reveal a problem or a call to an unknown server."""
@@ -123,7 +131,7 @@ class Jobs:
                 if isinstance(answer := self._idle.pop().recv(), str):
                     self.problems.append(answer)
                 else:
-                    self._runner.strangers |= answer
+                    self._runners[0].cluster.strangers |= answer
 
     def close(self) -> None:
         """End all processes and their clusters."""
@@ -142,22 +150,20 @@ class Jobs:
         self._pids = {}
 
 
-def _serve(runner: Runner, pipe: Connection, parent: int) -> NoReturn:
-    """Run the trials that the explorer sends to this forked process. Never return into the parent's code."""
+def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoReturn:
+    """Run the trials that the search sends to this forked process. Never return into the parent's code."""
     try:
-        os.setsid()  # Ctrl-C is for the explorer, which passes it on once
+        os.setsid()  # Ctrl-C is for the search, which passes it on once
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGINT, signal.default_int_handler)
         threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
-        with contextlib.closing(runner):
+        with contextlib.closing(runners[0]):
             while task := pipe.recv():
-                runner.knowledge, point, expected = task
-                if not runner.runs:  # a trial of the first run expects that the roles are known
-                    runner.ensure_cluster()
-                made = attempt(runner, point, expected)
-                made.is_crowded = True
-                pipe.send(made)
-        pipe.send(runner.strangers)
+                knowledge, plan = task
+                runner = runners[plan.runner]
+                runner.knowledge = knowledge
+                pipe.send((attempt(runner, plan), runner.cluster.strangers))
+        pipe.send(runners[0].cluster.strangers)
     except BaseException as error:
         pipe.send(str(error).partition("\n")[0] or type(error).__name__)
     finally:
@@ -167,7 +173,7 @@ def _serve(runner: Runner, pipe: Connection, parent: int) -> NoReturn:
 
 
 def _end_with(parent: int) -> None:
-    """Kill this process, and those that the scenario has started, once the explorer has been killed."""
+    """Kill this process, and those that the scenario has started, once the search has been killed."""
     while os.getppid() == parent:
         time.sleep(4 * _POLL_S)
     os.killpg(0, signal.SIGKILL)

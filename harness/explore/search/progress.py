@@ -5,22 +5,36 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+import threading
+import time
 from typing import TextIO
 
+from crosswind.checkers.words import count
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.explore.search.stopping import Limits
 from crosswind.harness.status_line import StatusLine
 from crosswind.reports.exploration import text
-from crosswind.reports.exploration.result import Exploration, Outcome, Point, Trial
+from crosswind.reports.exploration.result import Exploration, Outcome, Trial
 from crosswind.reports.words import visible
+
+# A log of CI that is silent for longer looks like a hang.
+SILENT_S = 10.0
 
 
 class Progress:
-    def __init__(self, result: Exploration, limits: Limits | None = None) -> None:
-        self.total = 0
-        self._result, self._limits = result, limits or Limits(False, None)
-        # The trials that have failed once, until their outcome is known.
-        self._suspects: dict[Point | None, Trial] = {}
+    """The output of a running search.
+
+    lists_trials: whether each trial gets a line. If not, a terminal gets a status line
+    total: the number of trials that are planned so far. case: the name of the case whose turn it is, if there are cases
+    """
+
+    def __init__(
+        self, result: Exploration, limits: Limits | None = None, *, lists_trials: bool = True
+    ) -> None:
+        self.total, self.case = 0, ""
+        self._result, self._limits, self._lists_trials = result, limits or Limits(False, None), lists_trials
+        self._line = StatusLine(sys.stdout, is_on=not lists_trials and sys.stdout.isatty())
+        self._doing, self._began_s, self._closed = "starting", time.monotonic(), threading.Event()
         self._terminal: TextIO | None = None
         if "test" in SESSION and not sys.stdout.isatty() and os.environ.get("TERM", "dumb") != "dumb":
             with contextlib.suppress(OSError):
@@ -28,41 +42,45 @@ class Progress:
                     os.open("/dev/tty", os.O_WRONLY | os.O_NOCTTY), "w", encoding="utf-8"
                 )
                 self._status = StatusLine(self._terminal, is_on=True, after_cursor=True)
-        self._announce()
+        self.say(f"exploring {result.scenario} on {result.system}, seed {result.seed}")
+        if not sys.stdout.isatty():
+            threading.Thread(target=self._break_silences, name="progress", daemon=True).start()
 
-    def _announce(self) -> None:
-        result = self._result
-        print(f"exploring {result.scenario} on {result.system}, seed {result.seed}", flush=True)
+    def _break_silences(self) -> None:
+        with contextlib.suppress(OSError, ValueError):  # the search reports a closed pipe
+            while not self._closed.wait(self._printed_s + SILENT_S - time.monotonic()):
+                if (now_s := time.monotonic()) >= self._printed_s + SILENT_S:
+                    trials = count(len(self._result.trials), "trial")
+                    self.say(f"[{now_s - self._began_s:.0f} s, {trials}] {self._doing}")
+
+    def say(self, line: str) -> None:
+        self._line.clear()
+        self._printed_s = time.monotonic()
+        print(f"{visible(line)}\n", end="", flush=True)
 
     def doing(self, what: str) -> None:
         """Show the work that is about to begin. Raises Stopped instead if the search has reached a limit."""
         self._limits.check(self._result)
+        self._doing = f"{self.case}: {what}" if self.case else what
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
-        self._show(f" {counts if self.total else ''}{visible(what)}")
-
-    def suspect(self, trial: Trial) -> None:
-        """Keep a failure that is about to be confirmed, so that an early end of the search does not lose it."""
-        self._suspects.setdefault(trial.point, trial)
+        status = f"{counts if self.total else ''}{visible(self._doing)}"
+        self._show(f" {status}")
+        if self.case:  # before the first case, the user's command may have the terminal
+            self._line.show(status)
 
     def done(self, trial: Trial) -> None:
         """Print the result line of a finished trial. A failure reaches the terminal even if pytest captures output."""
-        self._suspects.pop(trial.point, None)
-        line = f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}"
-        print(line, flush=True)
+        if not self._lists_trials:
+            return
+        self.say(line := f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}")
         if trial.outcome is Outcome.FAIL and self._has_terminal():
             self._show("")
             with contextlib.suppress(OSError):
                 print(f"\n{visible(line)}", file=self._terminal, flush=True)
 
-    def record_suspects(self) -> None:
-        """Record the failures that the search had no time to confirm."""
-        for trial in [it for it in self._suspects.values() if it not in self._result.trials]:
-            trial.outcome = Outcome.FLAKY
-            trial.notes.append(text.UNCONFIRMED)
-            self._result.record(trial)
-            self.done(trial)
-
     def close(self) -> None:
+        self._closed.set()
+        self._line.clear()
         self._show("")
         if self._terminal is not None:
             with contextlib.suppress(OSError):  # it may have hung up

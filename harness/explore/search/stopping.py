@@ -34,14 +34,6 @@ class Limits:
         if time.monotonic() >= self._until_s:
             raise self._time_is_up()
 
-    @property
-    def has_time_limit(self) -> bool:
-        return self._time_limit_s is not None
-
-    def share_s(self, parts: float) -> float:
-        """Return an equal part of the time that is left."""
-        return (self._until_s - time.monotonic()) / parts
-
     def _time_is_up(self) -> Stopped:
         self._until_s = -math.inf
         return Stopped(f"time_limit_s={self._time_limit_s:g} was used up")

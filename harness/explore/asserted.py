@@ -1,0 +1,69 @@
+"""Searches the faults or the races of a scenario that has assertions of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from crosswind.harness.explore.faults.planner import ScenarioPlanner
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.faults.priority import Costs
+from crosswind.harness.explore.faults.source import FaultSource
+from crosswind.harness.explore.races.scenario import OrderedScenario, OrderRunner
+from crosswind.harness.explore.races.source import RaceSource
+from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
+from crosswind.harness.explore.running.survey import note_strangers
+from crosswind.harness.explore.search.jobs import Jobs
+from crosswind.harness.explore.search.loop import Search
+from crosswind.harness.explore.search.options import Options
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.reports.exploration.result import Exploration
+
+
+def search_faults(
+    runner: Runner,
+    options: Options,
+    job_count: int,
+    result: Exploration,
+    progress: Progress,
+    selection: Selection,
+) -> None:
+    """Try each selected fault at each exchange, and record the trials in the result."""
+    planner = ScenarioPlanner(runner, result, progress, options.depth)
+    source = FaultSource(runner, planner, selection, result, progress, options, Costs(runner.cluster))
+    with (
+        _finishing(runner, result),
+        closing(planner),
+        closing(source),
+        Jobs([runner]).running(1 if selection.is_single else job_count, result.warnings) as jobs,
+    ):
+        Search([source], options.seed, progress, jobs).run()
+
+
+def search_races(
+    runner: Runner,
+    scenario: OrderedScenario,
+    options: Options,
+    result: Exploration,
+    progress: Progress,
+    selection: Selection,
+) -> None:
+    """Try the orders and the selected faults within them, until a failure is confirmed."""
+    ordered, faults = OrderRunner(runner, scenario), selection if selection.has_faults else None
+    with _finishing(runner, result):
+        warm_up = ordered.warm_up(result, progress)
+        with closing(RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)) as source:
+            source.begin_with(*warm_up)
+            Search([source], options.seed, progress).run()
+
+
+@contextmanager
+def _finishing(runner: Runner, result: Exploration) -> Iterator[None]:
+    try:
+        yield
+        runner.close()
+        result.finished = True
+    except FailsWithoutFault as error:
+        result.baseline = error.trial
+    finally:
+        note_strangers(runner, result)

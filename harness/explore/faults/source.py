@@ -1,0 +1,202 @@
+"""The source of the trials that try each fault at each exchange of one scenario or request.
+
+A trial runs the scenario with a fault, and then without a fault. The next fault is injected only after that, because a
+new fault could hide the damage from the previous one. For example, a crash would restart a broken process.
+
+Trials that pass share one cluster. No trial depends on another, so trials can run in any order.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, replace
+from typing import Protocol
+
+from crosswind.harness.explore.faults.points import Name, Selection
+from crosswind.harness.explore.faults.priority import Costs, in_rounds
+from crosswind.harness.explore.faults.recovery import added_by_recovery, after_the_fault
+from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
+from crosswind.harness.explore.search.confirm import confirm
+from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Round
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration.grouping import symptoms_of
+from crosswind.reports.exploration.result import FAULTS, PAIRS, Exploration, Message, Outcome, Point, Trial
+
+
+@dataclass(frozen=True, slots=True)
+class Exchanges:
+    """What the runs without faults have shown.
+
+    points: the faults to try. usual: the messages of each run
+    timers: the names that belong to no run, each with whether it does no work, as an idle poll or a health check
+    """
+
+    points: Sequence[Point]
+    usual: Sequence[Sequence[Message]]
+    timers: Mapping[Name, bool]
+
+
+class FaultPlanner(Protocol):
+    """Finds the faults to try, for a scenario with assertions or for an action that the stores judge."""
+
+    def survey(self, selection: Selection) -> Exchanges:
+        """Make the runs without faults, and enter their faults in the account."""
+
+    def later(self, selection: Selection) -> Sequence[Point]:
+        """Return the faults at the exchanges that only the trials have revealed."""
+
+    def record(self, point: Point, made: Attempt) -> None:
+        """Enter a finished trial in the result."""
+
+
+class FaultSource:
+    """Gives the single faults by their rounds, then those of later runs, and then pairs of faults."""
+
+    def __init__(
+        self,
+        runner: TrialRunner,
+        planner: FaultPlanner,
+        selection: Selection,
+        result: Exploration,
+        progress: Progress,
+        options: Options,
+        costs: Costs,
+    ) -> None:
+        self._runner, self._planner, self._selection = runner, planner, selection
+        self._result, self._progress, self._options, self._costs = result, progress, options, costs
+        self._exchanges: Exchanges | None = None
+        # {(round, fault, link): its points, each with its place in line}. Points of one line cost the same.
+        self._lines: dict[tuple[int, str, str], deque[tuple[int, Point]]] = defaultdict(deque)
+        self._numbers = itertools.count()
+        # The place of each point in the plan. The result keeps this order, whichever trial has ended first.
+        self._places: dict[Point | None, int] = {}
+        self._first_round: set[Point] = set()
+        self._under_way, self._has_planned_all = 0, False
+        # Waiting for an exchange of a later run takes long, so no second trial waits for one that stayed away.
+        self._absent: set[str] = set()
+        # For second faults: the run of each fault that has passed, and the time that pairs have taken.
+        self._passed: dict[Point, list[Message]] = {}
+        self._pairs_s = 0.0
+
+    @property
+    def is_done(self) -> bool:
+        return self._has_planned_all and not (self._lines or self._under_way)
+
+    @property
+    def first_round_left(self) -> int:
+        return len(self._first_round) if self._exchanges else 1
+
+    def due(self) -> int | None:
+        if not self._exchanges:
+            return Round.FIRST
+        if self._lines:
+            return min(map(self._rank, self._lines))[0]
+        if self._has_planned_all or self._under_way:
+            return None
+        return Round.LAST if self._passed else Round.WRITES
+
+    def _rank(self, line: tuple[int, str, str]) -> tuple[int, int]:
+        place, point = self._lines[line][0]
+        is_fixed = line[0] in (Round.FIRST, Round.LAST)
+        return line[0] if is_fixed else min(line[0] + self._costs.delay(point), Round.LAST - 1), place
+
+    def next(self) -> Plan | None:
+        if not self._lines:
+            self._plan()
+            return None
+        _, point = self._lines[line := min(self._lines, key=self._rank)].popleft()
+        if not self._lines[line]:
+            del self._lines[line]
+        if self._pairs_s >= self._options.pairs_s:
+            self._result.account.leave_out(PAIRS, point, f"budget_s={self._options.pairs_s:g} was used up")
+            return None
+        self._under_way += 1
+        return Plan(point, runner=self._runner.number, is_for_jobs=point.exchange not in self._absent)
+
+    def _plan(self) -> None:
+        selection, result = self._selection, self._result
+        if not self._exchanges:
+            self._exchanges = self._planner.survey(selection)
+            points = self._exchanges.points
+        elif selection.is_single or not (points := self._planner.later(selection)):
+            self._has_planned_all, pairs = True, [*self._pairs()]
+            self._add(pairs, ((Round.LAST, it) for it in pairs))
+            return
+        seen = [it for run in self._exchanges.usual for it in run]
+        rounds = in_rounds(points, seen, self._exchanges.timers, self._options.draws(result.scenario))
+        ours = {it: None for it in points if self._options.is_in_shard(f"{result.scenario}: {it}")}
+        for point in (it for it in points if it not in ours):
+            result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
+        self._add([*ours], (it for it in rounds if it[1] in ours))
+
+    def _add(self, planned: Sequence[Point], in_order: Iterable[tuple[int, Point]]) -> None:
+        self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
+        self._progress.total += len(planned)
+        for number, point in in_order:
+            self._lines[number, point.fault, point.link].append((next(self._numbers), point))
+            if number == Round.FIRST:
+                self._first_round.add(point)
+
+    def _pairs(self) -> Iterator[Point]:
+        """Yield pairs of faults. The second fault of each pair hits the recovery from the first fault.
+
+        Exchanges that occur only in the recovery come first. All other exchanges follow, because different requests
+        can have the same name. For example, the writes that cancel and confirm a purchase may have the same name.
+        """
+        assert self._exchanges
+        added, others = {}, {}
+        for first, run in sorted(self._passed.items(), key=lambda it: self._places[it[0]]):
+            added[first] = [*added_by_recovery(self._exchanges.usual, run)]
+            taken = {(it.exchange, it.side) for it, _ in added[first]}
+            others[first] = [
+                (it, nth) for it, nth in after_the_fault(run) if (it.exchange, it.side) not in taken
+            ]
+        for messages in (added, others):
+            yield from self._selection.pairs(messages, self._runner.cluster.immortal(), self._result.account)
+
+    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+        assert plan.point
+        if plan.point.exchange in self._absent and not (made and made.trial.hit):
+            return Attempt(Trial(plan.point, Outcome.NOT_HIT))
+        made = made or self._run(plan)
+        if made.trial.outcome is Outcome.NOT_HIT and made.needs_another:
+            return self._run(replace(plan, repeats=made.trial))
+        return made
+
+    def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
+        again = replace(plan, repeats=failed.trial)
+        return confirm(failed, lambda: self._run(again), self._runner.fresh, self._result)
+
+    def _run(self, plan: Plan) -> Attempt:
+        self._progress.doing(f"repeating {plan.name}" if plan.repeats else plan.name)
+        return attempt(self._runner, plan)
+
+    def symptoms(self, trial: Trial) -> set[object]:
+        return symptoms_of(trial)
+
+    def learn(self, plan: Plan, made: Attempt) -> None:
+        point, trial = plan.point, made.trial
+        assert point
+        self._planner.record(point, made)
+        self._under_way -= 1
+        self._first_round.discard(point)
+        if point.later and trial.outcome is Outcome.NOT_HIT:
+            self._absent.add(point.exchange)
+        if point.then:
+            self._pairs_s += made.seconds
+        elif trial.outcome is Outcome.OK:
+            self._costs.measure(point, trial.seconds)
+            if self._options.depth == 2:
+                self._passed[point] = made.faulted
+
+    def working(self) -> AbstractContextManager[None]:
+        return nullcontext()
+
+    def close(self) -> None:
+        self._result.first_round_done = not self.first_round_left
+        self._result.trials.sort(key=lambda it: self._places[it.point])

@@ -1,0 +1,114 @@
+"""Plans the faults of an action that the stores judge."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+
+from crosswind.harness.explore.faults.points import Selection, name_of
+from crosswind.harness.explore.faults.source import Exchanges
+from crosswind.harness.explore.judgement.runner import SILENCES, CaseRunner
+from crosswind.harness.explore.running.attempt import Attempt
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration.result import (
+    FAULTS,
+    PAIRS,
+    Exploration,
+    Message,
+    Outcome,
+    Point,
+)
+
+# These differ from lose-reply only in how the connections end, which the caller's library handles for the whole link.
+_ONCE_A_LINK = ("close", "close-idle", "reset-idle", "restart")
+_OWN_REQUEST = "a fault between the action and the application shows only what the action does about it"
+_BY_THE_LINK = (
+    "a fault that only ends connections in another way is tried once for each link; name it to try all"
+)
+_AT_A_READ = "this exchange changes nothing, so one lost reply and one error stand for its other faults"
+_SAME_CRASH = "a crash before a request leaves what a crash after the exchange before it leaves"
+# A script that polls may have the same name when it takes a job, so more than the first is tried.
+_TIMER_TRIALS = 3
+_AT_A_TIMER = "an exchange that idle workers have too is tried only a few times"
+_PATIENT = "the caller was seen to keep waiting on this link, while other requests were served"
+
+
+class CasePlanner:
+    """Lists the exchanges of an action. is_thinned: whether to skip faults that are probably redundant"""
+
+    def __init__(self, runner: CaseRunner, result: Exploration, *, is_thinned: bool) -> None:
+        self._runner, self._result, self._is_thinned = runner, result, is_thinned
+
+    def survey(self, selection: Selection) -> Exchanges:
+        runner, result = self._runner, self._result
+        usual = [it.messages for it in runner.expected.runs_of(runner.expected.case.actions)[-2:]]
+        seen, idle = [it for run in usual for it in run], runner.bench.idle
+        polls = {name_of(it) for it in (*seen, *idle) if it.is_repeat}
+        points = selection.plan(usual, runner.cluster.immortal(), result.account, (), polls)
+        result.assume(
+            f"a bug needs at most {'one fault' if runner.rig.options.depth == 1 else 'two faults'}",
+            "what an action does without faults is right, and so is doing it twice when it is sent twice",
+            "a value that varies without faults, such as a new id, is right",
+            "each run of an action from the same state has the same exchanges",
+        )
+        if not selection.is_single:
+            why_not = _thinning(points, seen, idle, runner.bench.kinds, is_thinned=self._is_thinned)
+            for point in filter(why_not, points):
+                result.account.leave_out(FAULTS, point, why_not(point), Effect.NONE)
+            # A caller that does not give up on a hang does not on a late reply either, so the hangs come first.
+            points = sorted((it for it in points if not why_not(it)), key=lambda it: it.fault == "late-reply")
+        return Exchanges(points, usual, {name_of(it): it.is_repeat or it.routine for it in idle})
+
+    def later(self, selection: Selection) -> list[Point]:
+        return []
+
+    def record(self, point: Point, made: Attempt) -> None:
+        if made.trial.outcome is Outcome.WAITED:
+            self._result.account.leave_out(PAIRS if point.then else FAULTS, point, _PATIENT, Effect.NONE)
+        else:
+            self._result.record(made.trial)
+
+
+def _thinning(
+    points: Sequence[Point],
+    seen: Sequence[Message],
+    idle: Sequence[Message],
+    stores: Collection[str],
+    *,
+    is_thinned: bool,
+) -> Callable[[Point], str]:
+    """Return a function that gives the reason for skipping a fault point, or "" if the point must be tried."""
+    replies = [it for it in seen if it.side == "reply" or it.one_way]
+    writes = {
+        (it.source, it.target, it.label.partition(" -> ")[0])
+        for it in replies
+        if not (it.harmless or it.routine)
+    }
+
+    timers = {*map(name_of, idle)}
+
+    def is_write(point: Point) -> bool:
+        return (point.source, point.target, point.request) in writes
+
+    # The last write of a link stands for it, or else its last exchange.
+    ranked = sorted(points, key=lambda it: (it.regular, is_write(it), not it.before))
+    chosen = {(it.fault, it.link): it for it in ranked}
+
+    def why_not(point: Point) -> str:
+        if point.source == CLIENT and point.target not in stores:
+            return _OWN_REQUEST
+        is_idle = (point.source, point.target, *point.message) in timers
+        if is_idle and point.nth > (_TIMER_TRIALS if is_write(point) else 1):
+            return _AT_A_TIMER
+        if not is_thinned:
+            return ""
+        if is_idle and point.fault not in ("lose-reply", *_ONCE_A_LINK):
+            return _AT_A_TIMER
+        return _SAME_CRASH if point.fault == "crash" and point.before else why_alike(point)
+
+    def why_alike(point: Point) -> str:
+        if point.fault in _ONCE_A_LINK or (point.fault in SILENCES and not is_write(point)):
+            return "" if chosen[point.fault, point.link] is point else _BY_THE_LINK
+        return "" if is_write(point) or point.fault in ("lose-reply", "error-reply") else _AT_A_READ
+
+    return why_not

@@ -1,0 +1,70 @@
+"""The cluster that all cases of a judgement share, and what the trials have shown about it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.learning import Expected, NotJudged, Runs
+from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.explore.running.runner import PATIENCE_S, WATCH_S
+from crosswind.harness.explore.search.options import Options
+from crosswind.harness.explore.state import gaps_of
+from crosswind.harness.scripted import App
+
+
+class Rig:
+    """Starts the cluster when it is needed, and learns each case once on it.
+
+    confirmed: the names of the findings so far. controlled: those that have had a run without faults beside them
+    patient:   the links whose callers never give up. probed: the checks that are made only once
+    gaps:      the data that cannot be read or reset, also on earlier clusters
+    keeps_cluster: whether the cases have ids and snapshots of this cluster, so that no other cluster can run them
+    """
+
+    bench: Bench
+
+    def __init__(self, new_app: Callable[[], App], rules: Rules, options: Options) -> None:
+        # The caller gets a little more than half of the time limit to give up, and other requests get the rest.
+        late_s = min(options.late_s or rules.timeout_s, 0.6 * rules.timeout_s)
+        self.cluster, self.rules, self.options = Cluster(new_app, late_s), rules, options
+        self.patience_s = (options.watch_s or WATCH_S) + PATIENCE_S
+        self.keeps_cluster = False
+        self.confirmed: set[str] = set()
+        self.controlled: set[str] = set()
+        self.patient: set[str] = set()
+        self.probed: set[tuple[object, ...]] = set()
+        self._expected: dict[str, Expected] = {}
+        self._runs = Runs()
+        self.gaps: list[str] = []
+
+    def running(self) -> App:
+        """Return the cluster, and start it if it does not run. Raises NotJudged."""
+        cluster = self.cluster
+        if not cluster.is_running:
+            if self.keeps_cluster:
+                raise NotJudged(
+                    "the application has stopped, and the recording cannot be replayed on a new cluster"
+                )
+            cluster.start()
+            self.bench = Bench(cluster.app, self.rules, cluster.traffic, cluster.stack)
+            self.bench.recover_s = self.options.recover_s or Bench.recover_s
+            self._expected, self._runs = {}, Runs()
+            self.gaps += gaps_of(cluster.app)
+            cluster.stack.callback(self.gaps.extend, self.bench.stores.gaps)
+        return cluster.app
+
+    def expected(self, case: Case) -> Expected:
+        """Return what a case does without faults. Raises NotJudged and LeftOut."""
+        self.running()
+        if case.title not in self._expected:
+            self.cluster.look_for_strangers(closely=True)
+            try:
+                self._expected[case.title] = self._learn(case.locate(self.bench) if case.locate else case)
+            finally:
+                self.cluster.look_for_strangers(closely=False)
+        return self._expected[case.title]
+
+    def _learn(self, case: Case) -> Expected:
+        return Expected(self.bench, case, self._runs)

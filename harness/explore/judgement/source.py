@@ -1,0 +1,223 @@
+"""Makes one case a source of the queue, and adds its trials to the result of all cases."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+
+from crosswind.harness.explore.judgement.side_effects import Watch
+
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.explore.faults.points import Selection
+from crosswind.harness.explore.faults.priority import Costs
+from crosswind.harness.explore.faults.source import FaultSource
+from crosswind.harness.explore.judgement.actions import Case, LeftOut
+from crosswind.harness.explore.judgement.learning import NotJudged
+from crosswind.harness.explore.judgement.planner import CasePlanner
+from crosswind.harness.explore.judgement.rig import Rig
+from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.races.source import RaceSource
+from crosswind.harness.explore.running.attempt import Attempt, Plan
+from crosswind.harness.explore.running.runner import FailsWithoutFault
+from crosswind.harness.explore.running.survey import note_unseen
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Round
+from crosswind.harness.explore.state import StoreError
+from crosswind.harness.scripted import Crashed
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration import text
+from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line
+from crosswind.reports.exploration.result import (
+    ASSUMPTIONS,
+    CASES,
+    FAULTS,
+    ORDERS,
+    PAIRS,
+    Exploration,
+    Outcome,
+    Trial,
+)
+
+# By so many rounds the later trials of a case with a finding are put off, since most would show it again.
+_AFTER_A_FINDING = 2
+# For estimates: the trials of a case in the first round, and as how many trials its learning counts.
+_USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
+
+
+@dataclass(frozen=True, slots=True)
+class Shared:
+    """What all cases of a search have in common. command: returns the shell line that explores one case again"""
+
+    rig: Rig
+    result: Judgement
+    progress: Progress
+    selection: Selection
+    costs: Costs
+    command: Callable[[Case], str]
+    watch: Watch
+    is_thinned: bool
+
+    def note_side_effects(self, subject: str) -> None:
+        effects = self.watch()
+        self.rig.cluster.strangers |= dict.fromkeys(effects.reached)
+        for line in effects.enter(self.result.account, subject):
+            self.progress.say(line)
+
+
+class CaseSource:
+    """Learns a case when its first trial is due. If the case cannot be judged, it ends, and the others go on.
+
+    first_round_left: the number of its known trials in the first round; at least 1 until it is learned
+    """
+
+    def __init__(self, shared: Shared, case: Case, number: int) -> None:
+        self._shared, self.case, self.runner = shared, case, CaseRunner(shared.rig, case, number)
+        self.is_race = len(case.actions) > 1
+        self.first_round_left, self._first_round_s = int(case.is_likely), 0.0
+        self.entry = CaseResult(case.title, [it.name for it in case.actions])
+        self._source: FaultSource | RaceSource | None = None
+        self.is_closed = self._has_finding = False
+
+    @property
+    def needed_s(self) -> float:
+        """Return the time that its first round has taken, with an estimate for the rest; 0 if it has had no turn."""
+        made = len(self._result.trials) if self._source else 0
+        left = self.first_round_left if made or self.is_closed else _USUAL_TRIALS
+        return self._first_round_s * (1 + left / (made + _LEARNING_TRIALS))
+
+    def due(self) -> int | None:
+        number = self._source.due() if self._source else Round.FIRST
+        if number is None or self.is_closed:
+            return None
+        if number != Round.FIRST and self._has_finding:
+            number += _AFTER_A_FINDING
+        return number if self.case.is_likely else number + 1
+
+    def next(self) -> Plan | None:
+        self._source = self._source or self._begin()
+        return self._source.next()
+
+    def _begin(self) -> FaultSource | RaceSource:
+        shared, runner, title = self._shared, self.runner, self.case.title
+        whole, progress, options = shared.result, shared.progress, shared.rig.options
+        progress.doing("learning what it does without faults")
+        try:
+            expected = self._expected = runner.expected
+        finally:
+            shared.note_side_effects(self.case.name)
+        self.entry.changes = expected.changes
+        self._result = result = Exploration(
+            whole.system, title, False, shared.command(self.case), whole.seed, whole.allow_gaps,
+            allowed_links=whole.allowed_links, blocking_links=whole.blocking_links,
+        )  # fmt: skip
+        note_unseen(runner.cluster, result, [it for run in expected.alone for it in run.messages])
+        if self.is_race:
+            return RaceSource(runner, result, progress, options, ends_at_failure=False)
+        planner = CasePlanner(runner, result, is_thinned=shared.is_thinned)
+        return FaultSource(runner, planner, shared.selection, result, progress, options, shared.costs)
+
+    def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+        assert self._source
+        return self._source.attempt(plan, made)
+
+    def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
+        assert self._source
+        return self._source.confirm(plan, failed)
+
+    def symptoms(self, trial: Trial) -> set[object]:
+        return {*trial.finding.names} if trial.finding else set()
+
+    def learn(self, plan: Plan, made: Attempt) -> None:
+        assert self._source
+        self._source.learn(plan, made)
+        trial, rig, whole = made.trial, self._shared.rig, self._shared.result
+        if trial.outcome is Outcome.WAITED:
+            return
+        trial.case = self.case.title
+        if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):
+            self._shared.progress.say(
+                f"{'known' if finding.is_known else 'FOUND'} {finding.rule}: {finding.sentence}"
+            )
+        if trial.finding and trial.outcome is Outcome.FAIL:
+            rig.confirmed.update(trial.finding.names)
+            # With a baseline, the order must not depend on what has been accepted.
+            self._has_finding |= not rig.rules.baseline and self._has(whole.failures)
+
+    def _has(self, trials: Sequence[Trial]) -> bool:
+        return any(it.case == self.case.title for it in trials)
+
+    @contextmanager
+    def working(self) -> Iterator[None]:
+        began_s, self._shared.progress.case = time.monotonic(), self.case.title
+        try:
+            yield
+        except LeftOut as reason:
+            self._leave_out(str(reason), reason.effect)
+        except NotJudged as error:
+            self._give_up(str(error), error.validity)
+        except FailsWithoutFault as error:
+            self._give_up(error.trial.error, Validity.UNKNOWN)
+        except (StoreError, Crashed) as error:
+            self._give_up(str(error), Validity.UNKNOWN)
+        finally:
+            if self.first_round_left:
+                self._first_round_s += time.monotonic() - began_s
+                if self._source:
+                    self.first_round_left = self._source.first_round_left
+        if self._source and self._source.is_done:
+            self.close()
+
+    def _leave_out(self, reason: str, effect: Effect) -> None:
+        self.close()
+        self._shared.result.account.leave_out(CASES, self.case.title, reason, effect)
+        if effect is Effect.NONE:
+            self.first_round_left = 0
+
+    def _give_up(self, problem: str, validity: Validity) -> None:
+        self.entry.problem, self.entry.validity = problem.partition("\n")[0], validity
+        if validity is Validity.VACUOUS:
+            self.first_round_left = 0
+        self.close()
+
+    def close(self) -> None:
+        """Add the account and the verdict of the case to the whole result, if the case was begun."""
+        was_closed, self.is_closed, whole = self.is_closed, True, self._shared.result
+        if was_closed or not (self._source or self.entry.problem):
+            return
+        whole.cases.append(self.entry)
+        whole.account.tried(CASES, self.case.title)
+        if self._source:
+            self._source.close()
+            self._merge()
+            if not self.entry.problem:
+                self._judge(is_cut_short=bool(self._result.stopped) or not self._source.is_done)
+        self._shared.progress.say(case_line(self.entry))
+
+    def _merge(self) -> None:
+        whole, result, comparison = self._shared.result, self._result, self._expected.comparison
+        for it in result.account:
+            is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
+            whole.account.enter(it if is_shared else replace(it, case=f"{self.case.title}: {it.case}"))
+        whole.note(*comparison.unjudged)
+        whole.masks = sorted({*whole.masks, *comparison.masks.listed()})
+        whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
+        self.entry.trials = len(result.trials)
+
+    def _judge(self, *, is_cut_short: bool) -> None:
+        whole, result, entry = self._shared.result, self._result, self.entry
+        unit = ORDERS if self.is_race else PAIRS if result.account.count(PAIRS).tried else FAULTS
+        has_shown = result.failed or (result.overlapped if self.is_race else result.account.count(unit).tried)
+        if self._has(whole.failures):
+            entry.validity = Validity.NO
+        elif result.having(Outcome.FLAKY):
+            entry.validity = Validity.UNKNOWN
+        elif has_shown:
+            entry.validity = result.account.validity(unit, allow_gaps=whole.allow_gaps)
+        elif is_cut_short or (whole.shard and not result.trials):
+            entry.validity = Validity.UNKNOWN
+        elif self.is_race:
+            entry.validity, entry.problem = Validity.VACUOUS, f"the two runs of {entry.name} never overlapped"
+        else:
+            entry.validity, entry.problem = Validity.VACUOUS, f"no fault was tried on {entry.name}"

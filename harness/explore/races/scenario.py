@@ -1,0 +1,145 @@
+"""Runs a scenario with its concurrent requests in a given order."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from typing import Any
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.running.attempt import Attempt, Plan
+from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
+from crosswind.harness.explore.running.scenario import Scenario
+from crosswind.harness.explore.running.survey import survey
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.scripted import App, NoEffect
+from crosswind.harness.scripted.schedule import Trace
+from crosswind.reports.exploration.order import (
+    RACE,
+    WITH,
+    is_serial,
+    parse_order,
+    spell_order,
+)
+from crosswind.reports.exploration.result import (
+    TRIAL_VARIABLE,
+    Exploration,
+    Point,
+    Trial,
+)
+
+
+class OrderedScenario(Scenario):
+    """A scenario whose requests run in the sequence `order`, or in any sequence if that is None. Raises PlanError.
+
+    trial: the value of CROSSWIND_TRIAL. single: the order and the fault that CROSSWIND_TRIAL names
+    traces: the traces of the scenario's runs, kept until the caller clears the list
+    pause_s: how long an actor is known to pause between two requests
+    """
+
+    def __init__(self, function: Callable[..., object], timeout_s: float, trial: str = "") -> None:
+        super().__init__(function, timeout_s)
+        self.trial, self.single = trial, single_trial(trial)
+        self.order: str | None = ""
+        self.traces: list[Trace] = []
+        self.pause_s = 0.0
+
+    def run(self, app: object, unblock: Callable[[], object] = bool, *, key: str = "") -> None:
+        if self.order is None:
+            self.traces.append(Trace())
+            super().run(app, unblock, key=key)
+            return
+        assert isinstance(app, App)
+        block, has_returned = app.in_order(self.order), False
+        block.pause_s = self.pause_s
+        self.traces.append(block.trace)
+
+        def free() -> None:
+            block.release()
+            unblock()
+
+        try:
+            with block:
+                super().run(app, free, key=key)
+                has_returned = True
+        except NoEffect:  # the search judges that from all traces
+            if not has_returned:
+                raise
+        if not block.trace.calls:
+            raise PlanError(
+                f'"{RACE}" needs a scenario that calls app.together(…), and awaits it if it is async'
+            )
+
+
+def single_trial(text: str) -> tuple[str, Point | None] | None:
+    """Return the order and the fault that CROSSWIND_TRIAL names, if it is set. Raises PlanError."""
+    if not text:
+        return None
+    order, has_fault, fault = text.removeprefix(RACE).partition(WITH)
+    with contextlib.suppress(ValueError):
+        if text.startswith(RACE) and bool(point := Point.parse(fault)) == bool(has_fault):
+            return spell_order(parse_order(order)), point
+    raise PlanError(f"{TRIAL_VARIABLE}={text!r}: expected a trial such as '{RACE} A:2 B:5 A:3'")
+
+
+def describe_order(trial: Trial, trace: Trace) -> Trial:
+    """Store in a trial the order that its run had, and return the trial."""
+    trial.order, trial.steps = spell_order(it.turn for it in trace.choices), trace.steps
+    trial.switches = sum(it.is_switch for it in trace.steps)
+    trial.longest_hold_s, trial.guesses = trace.longest_hold_s, [*trace.doubts]
+    return trial
+
+
+class OrderRunner:
+    """Makes the trials of a scenario with assertions, each in one order."""
+
+    number = 0
+    knowledge: Any = None
+
+    def __init__(self, runner: Runner, scenario: OrderedScenario) -> None:
+        self._runner, self._scenario, self.cluster = runner, scenario, runner.cluster
+        self._warm_up: str | None = ""
+
+    @property
+    def fresh(self) -> str:
+        return self._runner.fresh
+
+    def warm_up(self, result: Exploration, progress: Progress) -> tuple[Trial, Trace]:
+        """Run the scenario once without faults, in the first order. Raises FailsWithoutFault.
+
+        If that run fails and a race may be the cause, warm up again without controlling the order.
+        """
+        traces = self._scenario.traces
+        try:
+            survey(self._runner, result, progress, twice=False)
+        except FailsWithoutFault as error:
+            first = describe_order(error.trial, traces[-1])
+            if is_serial(first.steps) and not first.guesses:
+                raise
+            self._scenario.order = self._warm_up = None
+            try:
+                survey(self._runner, result, progress, twice=False)
+            except FailsWithoutFault:
+                raise error from None
+        return describe_order(result.baseline, traces[-1]), traces[-1]
+
+    def run(self, plan: Plan) -> Attempt:
+        runner, scenario = self._runner, self._scenario
+        scenario.order = self._warm_up
+        try:
+            runner.ensure_cluster()
+        except FailsWithoutFault as error:
+            describe_order(error.trial, scenario.traces[-1])
+            if self._warm_up is None:
+                error.trial.guesses.append("the warm-up had no order, so its actors may have overlapped")
+            raise
+        scenario.order, scenario.traces = plan.order, []
+        trial = (
+            runner.trial(plan.point, run_again=True)
+            if plan.point
+            else runner.plain_trial(brief=plan.is_brief)
+        )
+        return Attempt(trial, trace=scenario.traces[0] if scenario.traces else Trace())
+
+    def close(self) -> None:
+        self._runner.close()

@@ -1,0 +1,59 @@
+"""Confirms a failure by repeating its trial, and decides whether the host machine may have caused it.
+
+If the repetition does not fail, the trial's outcome depends on the first failure:
+
+- A missed deadline while the machine stalled: the trial gets the outcome of the repetition.
+- A missed deadline while other clusters ran, or a wrong answer during a stall: the trial gets the outcome of the
+  repetition, and a gap in coverage is reported.
+- Any other failure: the trial is FLAKY.
+
+If the repetition itself misses a deadline during a stall, it is run again. After three such tries the trial is FLAKY.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from crosswind.harness.explore.running.attempt import Attempt
+from crosswind.harness.explore.running.runner import FailsWithoutFault
+from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome
+
+_TRIES = 3
+_NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
+
+
+def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: Exploration) -> Attempt:
+    """Repeat a failed trial, and return the attempt to report. Raises FailsWithoutFault.
+
+    fresh: where the repetition runs, such as "on a fresh cluster"
+    """
+    trial = first.trial
+    for _ in range(_TRIES):
+        again = repeat()
+        is_doubted = bool(again.stall_s) and again.is_late
+        if not is_doubted and (again.trial.outcome is Outcome.FAIL or not again.has_deviated):
+            break
+    if is_doubted:
+        trial.outcome = Outcome.FLAKY
+        trial.notes.append(f"not confirmed, since each repetition missed a deadline {again.doubt}")
+        return first
+    if again.trial.outcome is Outcome.FAIL:
+        if trial.point and not (again.trial.hit or trial.order):
+            raise FailsWithoutFault(replace(again.trial, point=None))
+        return again
+    if first.doubt:
+        note = f"failed once {first.doubt}, but not when it was repeated: {trial.error}"
+        again.trial.notes.append(note)
+        if not (first.stall_s and first.is_late):  # the machine may be to blame, but nothing shows that
+            result.account.leave_out(BLIND_SPOTS, trial.name, note)
+        return again
+    for source, target, label in trial.vanished:
+        result.note_gap(source, target, f"{source} -> {target}: {label}: {_NO_CULPRIT}")
+    if trial.vanished:
+        return again
+    trial.outcome = Outcome.FLAKY
+    trial.notes.append(f"did not come back {fresh}: {again.trial.outcome}")
+    if first.was_hit:
+        trial.notes.append("earlier faults may have left damage that adds up or shows late")
+    return first
