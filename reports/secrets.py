@@ -13,15 +13,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import cache
 from urllib.parse import quote
 
+from crosswind._secret_words import AMBIGUOUS, CERTAIN, OF_FIELDS, OF_TABLES
+
 HIDDEN = "***"
 
-_PASSWORD = (
-    r"pass(?:word|wd|phrase)|(?:require|_|\b)pass(?![a-z])|_pwd|secret|masterauth"
-    r"|(?:api|access|private|signing)[-_ ]?key"
-)
-# These words also name evidence: a fencing token, a session of ZooKeeper, a key or a role called auth.
-_AMBIGUOUS = r"token|credential|signature|(?:_|\b)auth\b|session_?id"
-_NAME = rf"(?:{_PASSWORD}|(?P<ambiguous>{_AMBIGUOUS}))[\w-]{{0,30}}+"
+_NAME = rf"(?:{CERTAIN}|(?P<ambiguous>{AMBIGUOUS}))[\w-]{{0,30}}+"
 _VALUE = r"""(?:b?\\?"(?P<double>[^"\n]*)|b?\\?'(?P<single>[^'\n]*)|(?P<bare>[^\s&"']*[^\s&"',;)}\]]))"""
 # What may stand between a name and its value: spaces, or the end of a line if the next line holds only a value. A
 # quoted value may also follow the prefix of a log's line.
@@ -52,10 +48,36 @@ _PATTERNS = [
         r"(?-i:\b(eyJ[\w.-]{20,}|(?:[sr]k_(?:live|test)_|gh[pousr]_|xox[a-z]-|sk-|AKIA)[\w-]{8,}))",
     )
 ]
+# An element of XML with its text, which may be cut off. Then an element that an attribute names.
+_XML_TEXT = r"((?:<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<])++)(?=<\\?/|\Z)"
+_ELEMENTS = [
+    re.compile(pattern, re.DOTALL)
+    for pattern in (
+        rf"<([\w:.-]++)(?:\s[^<>]*+)?(?<!/)>{_XML_TEXT}",
+        rf"""<[\w:]++ (?:name|key)=\\?["']([\w.-]++)\\?["'](?: value=\\?["']([^"']+)|>{_XML_TEXT})""",
+    )
+]
+# Other programs have -u and -b too, so these flags count only after the name of an HTTP client.
+_CLIENT = re.compile(r"\b(?:curl|https?|xh) (?:\\\n|.)*")
+_QUOTE = r"""(?P<quote>'"'"'|'\\''|\\?["'])?"""
+_ARGUMENT = r"""((?(quote)(?:(?!(?P=quote)(?![^\s;|&)'"]|"'"')).)+|(?:\\.|"[^"]*"|'[^'\s][^']*'|[^\s'"])+))"""
+_FLAGS = [
+    re.compile(pattern)
+    for pattern in (
+        rf"\s(?:-[fsSkLviIgG]*[uUa] *|--(?:proxy-)?user[ =]+){_QUOTE}(?:[^\s:]*:(?![\s'\"]*(?:\s|$)))?{_ARGUMENT}",
+        rf"\s(?:-[fsSkLviIgG]*b *|--cookie[ =]+){_QUOTE}(?=[^\s=]+=){_ARGUMENT}",  # without =, it names a file
+    )
+]
+_FIELD = re.compile(rf"{CERTAIN}|{OF_FIELDS}")
+_AMBIGUOUS_FIELD, _TABLE = re.compile(AMBIGUOUS), re.compile(OF_TABLES, re.IGNORECASE)
+_PLAIN = re.compile(r"-?\d{1,4}|true|false|\{\}|\[\]|")
+# A colon also separates the parts of a finding's name, as in "serial:POST /new-password:users".
+_FINDING = re.compile(r"\b(?:acknowledged|refused|atomic|serial|alive):(?:\S[^\n=\"'{]*)?\Z")
+_TRIALS = re.compile(r"[\d,]+ (?:of [\d,]+ )?trials?\b")
 # Every match of a pattern contains one of these. Few texts do, and this search is many times faster.
 _HINT = re.compile(
     "pass|pwd|secret|api|access|private|sig|token|credential|auth|session|://|bearer|cookie|identified|key=|code="
-    "|eyj|k_[lt]|gh._|xox|sk-|akia"
+    "|eyj|encryption|master|licen|activation|k_[lt]|gh._|xox|sk-|akia"
 )
 _NUMBERS = re.compile(r"[-\d.,:\[\]{}() ]*")
 # What follows the word in "auth: read #5 returned nil": a sentence, and no further setting.
@@ -103,6 +125,10 @@ class Secrets:
                     if value.isdecimal()
                     else text.replace(value, _stars(value))
                 )
+        if " -" in text:
+            text = _CLIENT.sub(_without_logins, text)
+        for pattern in _ELEMENTS if "<" in text else ():
+            text = pattern.sub(_hidden_element, text)
         if _HINT.search(text.lower()):
             for pattern in _PATTERNS:
                 text = pattern.sub(_hidden, text)
@@ -137,6 +163,35 @@ def hide_in(error: BaseException) -> None:
         error.__notes__ = [*map(hide, notes)]
 
 
+def is_secret_table(table: str) -> bool:
+    """Return whether a table holds secrets, such as sessions, whatever its columns are called."""
+    return bool(_TABLE.search(table))
+
+
+def is_secret_field(name: str, value: str, table: str = "") -> bool:
+    """Return whether a value is a secret, by the name of its column, JSON path or XML element, and by its table."""
+    name = re.sub(r"(?<=[a-z])(?=[A-Z][a-z])", "_", name).lower()
+    is_public = _PUBLIC_NAME.search(name) or name.endswith(("_count", "_used", "_attempts"))
+    if _FIELD.search(name) and not is_public:
+        return value not in ("", "true", "false")
+    is_likely = is_secret_table(table) or (_AMBIGUOUS_FIELD.search(name) and not is_public)
+    return bool(is_likely and not _PLAIN.fullmatch(value))
+
+
+def _without_logins(command: re.Match[str]) -> str:
+    text = command[0]
+    for pattern in _FLAGS:
+        text = pattern.sub(_hidden, text)
+    return text
+
+
+def _hidden_element(found: re.Match[str]) -> str:
+    value = found[found.lastindex or 0]
+    # Without an end tag, this may be a placeholder in a sentence: "pass <token> to it".
+    is_prose = found.end() == len(found.string) and not re.fullmatch(r"\S.*", value)
+    return _hidden(found) if not is_prose and is_secret_field(found[1], value.strip()) else found[0]
+
+
 def _hidden(found: re.Match[str]) -> str:
     if _is_evidence(found):
         return found[0]
@@ -157,10 +212,16 @@ def _is_evidence(found: re.Match[str]) -> bool:
     """Return whether a match of a secret pattern is a false positive.
 
     This is the case if the name is ambiguous, and is followed by a number, a short value or a sentence.
+    It is also the case if the name is a part of the name of a finding or a case.
     """
+    last, text = found.lastindex or 0, found.string
+    is_part = re.match(r"[\w-]+:[\w*]", found[0]) and _FINDING.search(
+        text, max(found.start() - 300, 0), found.start()
+    )
+    if is_part or _TRIALS.match(text, found.start(last)):
+        return True
     if not found.groupdict().get("ambiguous"):
         return False
-    last = found.lastindex or 0
     value = found[last]
     return bool(
         len(value) < _SHORTEST

@@ -4,6 +4,7 @@ import html
 import io
 import json
 import re
+import shlex
 
 import pytest
 
@@ -18,7 +19,7 @@ from crosswind.reports import words
 from crosswind.reports.page import output, svg
 from crosswind.reports.page.html import write_report
 from crosswind.reports.page.template import Verbatim, _shown
-from crosswind.reports.secrets import Secrets, known
+from crosswind.reports.secrets import Secrets, is_secret_field, known
 from crosswind.reports.stored.record import RunDirectory
 
 
@@ -40,6 +41,12 @@ from crosswind.reports.stored.record import RunDirectory
         '"AUTH" "default" "swordfish"',
         "using sk_test_swordfish",
         "token: swordfish",
+        "<a><w:Password Type='text'>a swordfish</w:Password></a>",
+        "<apiKey><![CDATA[a<swordfish]]></apiKey>",
+        "<pin>\n swordfish\n</pin>",
+        '<field name="password" value="swordfish"/>',
+        '<field name="password">swordfish</field>',
+        "connection refused: password:swordfish",
         "token: swordfish user: app",
         "{auth: swordfish, token: 5}",
         "get(url, auth=('app', 'swordfish'))",
@@ -49,6 +56,40 @@ def test_what_looks_like_a_secret_is_hidden(line):
     hidden = Secrets().hide(f"before\n{line}\nafter")
     assert "swordfish" not in hidden
     assert hidden.startswith("before\n") and hidden.endswith("\nafter")
+
+
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "-u ann:swordfish",
+        "-fsSuann:swordfish",
+        "-u swordfish:",
+        "--user 'ann:a swordfish'",
+        '--proxy-user "ann:a swordfish"',
+        "-u ann:'swordfish!'",
+        "-b 'a=1; id=swordfish' -u ann:swordfish",
+        "--cookie id=swordfish",
+    ],
+)
+def test_the_logins_of_curl_are_hidden(flags):
+    command = f"curl -X POST {flags} localhost/pay"
+    for text in (command, shlex.join(shlex.split(command)), shlex.join(["sh", "-c", command])):
+        hidden = Secrets().hide(text)
+        assert "swordfish" not in hidden and "localhost/pay" in hidden
+
+
+def test_only_secret_fields_are_hidden():
+    secret = [
+        "user_pass",
+        "smtp.apiKey",
+        "user_activation_key",
+        "pinCode",
+        "hash",
+        "reset_token",
+        "session_key",
+    ]
+    plain = ["meta_key", "sort_key", "key", "passenger", "hashtag", "token_type", "session_title", "shipping"]
+    assert [it for it in secret + plain if is_secret_field(it, "swordfish")] == secret
 
 
 BEGIN, END = (f"-----{it} RSA PRIVATE KEY-----" for it in ("BEGIN", "END"))
@@ -129,6 +170,12 @@ def test_ordinary_lines_stay():
         "pytest test_shop.py::TestPassword::test_reset --nemesis=kill:auth",
         "CROSSWIND_TRIAL='crash redis AUTH' pytest --seed=3",
         "redis: AUTH -> OK",
+        "serial:POST /jars/*/new-password+POST /jars/*/new-password:jars",
+        "acknowledged:reset:password_resets:doubled",
+        "POST /new-password: 12 trials",
+        "docker run -u 1000:1000 app",
+        "curl -b cookies.txt -c cookies.txt localhost/?a=1",
+        "<passenger>Ann</passenger> pass <token> to it",
     ],
 )
 def test_evidence_stays(line):

@@ -12,6 +12,7 @@ from http import HTTPMethod, HTTPStatus
 
 import h11
 
+from crosswind._secret_words import OF_PATHS
 from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Side
@@ -21,7 +22,7 @@ from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Strea
 _STARTS = [f"{method} {target}".encode() for method in HTTPMethod for target in ("/", "http://", "*")]
 # A part of a path that names a route. Any other part may be an id or a token.
 _ROUTE = re.compile(r"|v\d{1,2}|[_.]?[A-Za-z][a-z]{0,14}(?:[-_.:][a-z]{1,14}|\.?[A-Z][a-z]{2,14}){0,3}")
-_BEFORE_SECRET = re.compile(r"token|secret|passw|key|session|reset|hook", re.IGNORECASE)
+_BEFORE_SECRET = re.compile(OF_PATHS, re.IGNORECASE)
 _MOST_HEADER_BYTES = 128 * 1024
 # h11 copies what follows a message, so it gets small slices.
 _SLICE_BYTES = 4096
