@@ -26,6 +26,9 @@ _BEFORE_SECRET = re.compile(OF_PATHS, re.IGNORECASE)
 _MOST_HEADER_BYTES = 128 * 1024
 # h11 copies what follows a message, so it gets small slices.
 _SLICE_BYTES = 4096
+# Servers accept raw UTF-8 in a target and NUL in a header, but h11 does not. No name contains these bytes.
+_READABLE = bytes.maketrans(bytes([0, *range(128, 256)]), b"~" * 129)
+_IDEMPOTENCY = re.compile(rb'idempoten(?:cy|ce)[-_]?key(?:=|" *: *"?)([^&",}]+)', re.IGNORECASE)
 
 
 def error_page(status: HTTPStatus) -> bytes:
@@ -73,6 +76,9 @@ class Http(Parser):
                     dict(event.headers),
                 )
                 exchange.operation = operations.in_head(target, headers)
+                exchange.note = _idempotency(
+                    b"&".join([event.target, *map(b"=".join, headers.items())]).replace(b'"', b"")
+                )
                 waiting = f"{method.decode()} {route(target)}"
                 exchange.is_buffered = (
                     method == b"POST"
@@ -88,6 +94,7 @@ class Http(Parser):
                 if not isinstance(event, h11.EndOfMessage) and len(body) <= operations.BODY_BYTES:
                     return
                 exchange.operation = operations.in_body(bytes(body))
+                exchange.note = exchange.note or _idempotency(bytes(body))
                 body.clear()
             exchange.name, waiting = waiting or exchange.name, ""
 
@@ -99,6 +106,10 @@ class Http(Parser):
         def name(event: object) -> None:
             if isinstance(event, h11.Response):
                 stream.exchange.outcome = str(event.status_code)
+                if event.status_code == HTTPStatus.SERVICE_UNAVAILABLE and b"retry-after" in dict(
+                    event.headers
+                ):
+                    stream.exchange.note = "Retry-After"
                 if not stream.exchange.routine:
                     stream.exchange.failure = _gateway_error(HTTPStatus.BAD_GATEWAY, method == b"HEAD")
 
@@ -125,6 +136,12 @@ class Http(Parser):
             yield from _message(stream, reader, on_event)
 
 
+def _idempotency(text: bytes) -> str:
+    """Return a note that tells idempotency keys apart without showing them."""
+    found = _IDEMPOTENCY.search(text)
+    return f"idempotency key {hash(found[1]) & 0xFFFFFF:06x}" if found else ""
+
+
 def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object], None]) -> Parsing[None]:
     data = b""
     while True:
@@ -135,7 +152,7 @@ def _message(stream: Stream, reader: h11.Connection, on_event: Callable[[object]
         if event is h11.NEED_DATA:
             stream.skip(len(data))
             data = yield from stream.peek(_SLICE_BYTES)
-            reader.receive_data(data)
+            reader.receive_data(data.translate(_READABLE))
         elif isinstance(event, h11.EndOfMessage):
             stream.skip(len(data) - len(reader.trailing_data[0]))
             on_event(event)
