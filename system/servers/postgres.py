@@ -8,6 +8,7 @@ import re
 import shutil
 import socket
 import struct
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -16,6 +17,8 @@ from crosswind.system.servers.programs import ANSWER_S
 from crosswind.system.servers.templates import copying
 
 _IPC_RMID = 0
+# Without a UTF-8 locale, lower() and ILIKE know only ASCII. These are installed everywhere.
+_LOCALE = "en_US.UTF-8" if sys.platform == "darwin" else "C.UTF-8"
 # PostgreSQL does not start with a lock file that a crash has left empty. Remove that first, as an operator would.
 UNLOCK_POSTGRES = (
     "sh",
@@ -55,7 +58,16 @@ class Postgres:
         } | self.settings
         options = [f"--{name}={value}" for name, value in settings.items()]
         server = self._initdb.with_name("postgres")
-        setup = [self._initdb, "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-U", self.user, "data"]
+        setup = [
+            self._initdb,
+            "--no-sync",
+            f"--locale={_LOCALE}",
+            "-EUTF8",
+            "-Atrust",
+            "-U",
+            self.user,
+            "data",
+        ]
         return Start(
             [*UNLOCK_POSTGRES, server, "-D", "data", *options],
             files={"hba.conf": "host all,replication all all trust\n"},

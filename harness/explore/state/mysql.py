@@ -1,50 +1,68 @@
 """Tracks changes to the data in a MySQL or MariaDB server.
 
-All rows are read once. After that, triggers log the keys of changed rows, and only those rows are read again. Each
-table has its own log in the database `crosswind`. The log has no index, so writers never block each other on it.
-TRUNCATE and foreign key cascades fire no triggers, so they are detected separately. If a table cannot have
-our triggers, it is read in full whenever its checksum changes.
+All rows are read once, into a snapshot in a temporary file. After that, triggers log the keys of changed rows, and only
+those rows are read again. Each table has its own log in the database `crosswind`. The log has no index, so writers
+never block each other on it.
+
+Where triggers do not tell, checksums do: after TRUNCATE or ALTER, below a cascading foreign key, and in a table without
+our triggers. The rows of a table are spread over buckets, and a bucket is read again if its checksum is not ours.
 """
 
 from __future__ import annotations
 
+import sqlite3
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from itertools import product
 from typing import Any
+from zlib import crc32
 
 from crosswind.harness.explore.state.tracker import (
     ANSWER_S,
     PATIENCE_S,
+    SMALL_TABLE,
     Change,
     Delta,
     Remarks,
     Store,
     StoreError,
-    add,
     by_table,
     minus,
     paired,
+    readable,
 )
 from crosswind.system.libraries import library
 
-_Row = tuple[bytes | None, ...]
+NO_DRIVER = "MySQL needs the driver of the extra `mysql`: pip install 'PyMySQL[rsa]'"
+# The values of a row or a key, in hexadecimal and with commas between them.
+_Row = bytes
+_NULL = b"-"
 
 _SESSION = """set time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0,
-    innodb_lock_wait_timeout = 1, lock_wait_timeout = 1"""
+    innodb_lock_wait_timeout = 1, lock_wait_timeout = 1 /*M!100201 , check_constraint_checks = 0 */"""
 _OF_USERS = "not in ('mysql', 'sys', 'information_schema', 'performance_schema', 'crosswind')"
-_COUNTERS = (
-    "show global status where variable_name regexp '^Com_(truncate|(alter|create|drop|rename)_(table|db))$'"
-)
+# The server counts these statements, which change rows without a trigger, tables, and triggers.
+_REWRITING = {"Com_truncate", "Com_alter_table"}
+_DEFINING = {*_REWRITING, "Com_create_table", "Com_drop_table", "Com_rename_table", "Com_drop_db"}
+_COUNTED = (*sorted(_DEFINING), "Com_create_trigger", "Com_drop_trigger")
+_COUNTERS = f"show global status where variable_name in {_COUNTED}"
+_RUNNING_DDL = """select 1 from information_schema.processlist
+    where id <> connection_id() and info regexp '(truncate|alter|create|drop|rename)[[:space:]]'"""
 _BINARY = ("binary", "blob", "bit", "geom", "point", "linestring", "polygon", "vector")
 # These have the same short text in each session, so that a trigger can name a row by them.
 _LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
 _NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
 _LOCKED, _LOST, _DENIED = (1205, 1213), (2006, 2013), (1044, 1142, 1227, 1419)
+_STALE = (1054, 1146, 1412)  # a column or a table has just changed
+# More changed rows than this are found faster by checksums than by their keys.
 _BATCH = 500
+_EVENTS = ("insert", "update", "delete")
+_BUCKET_ROWS, _BUCKETS_AT_ONCE = 200, 1000
+_STATEMENT_BYTES, _MOST_PACKET_BYTES = 1 << 20, 1 << 30
+# A reset cannot lock out the writers of a table without transactions, and needs a moment between two of their writes.
+_ATTEMPTS = 20
 
 
 @dataclass(frozen=True)
@@ -57,65 +75,82 @@ class _Column:
     def is_binary(self) -> bool:
         return any(it in self.kind for it in _BINARY)
 
-    def exact(self, prefix: str = "") -> str:
-        """Return an SQL expression for the column's exact value as bytes. A FLOAT read as text would be rounded."""
-        value = prefix + _name(self.name) + (" + 0e0" if self.kind == "float" else "")
-        return f"cast({value if self.is_binary else f'convert({value} using utf8mb4)'} as binary)"
+    def exact(self, prefix: str) -> str:
+        """Return an SQL expression for the column's exact value. A FLOAT read as text would be rounded."""
+        column = prefix + _name(self.name)
+        value = column + (" + 0e0" if self.kind == "float" else "")
+        value = f"cast({value} as binary)" if self.is_binary else f"convert({value} using utf8mb4)"
+        return f"if({column} <=> null, '-', hex({value}))"
 
-    def literal(self, value: bytes | None) -> str:
-        if value is None:
+    def literal(self, value: bytes) -> str:
+        if value == _NULL:
             return "null"
         if self.kind in _NUMBERS:  # a text would be compared as a double
-            return value.decode()
-        return f"_{'binary' if self.is_binary else 'utf8mb4'} x'{value.hex()}'"
+            return bytes.fromhex(value.decode()).decode()
+        return f"_{'binary' if self.is_binary else 'utf8mb4'} x'{value.decode()}'"
+
+    def shown(self, value: bytes) -> str | None:
+        if value == _NULL:
+            return None
+        raw = bytes.fromhex(value.decode())
+        if self.kind == "bit":
+            return f"\\x{raw.hex()}"
+        return readable(raw) if self.is_binary else raw.decode(errors="replace")
 
 
 @dataclass
 class _Table:
-    """A tracked table.
+    """A tracked table. A row's `place` is the values by which it is found: its primary key, if it has one.
 
-    rows: the table's rows, grouped by lookup key. The lookup key (`place` in the code) is a row's values in the
-        columns that are used to find the row. If the table has a primary key, these are its columns
+    delta:      {place: {row: the copies gained or lost since the snapshot}}
+    checksums:  {bucket: the checksum of its rows in the snapshot and the delta}
+    referenced: the columns whose changes the log marks as cascading. entries: how much of the log has been followed
     """
 
+    number: int
+    schema: str
     label: str
     columns: list[_Column]
+    is_innodb: bool
     log: str = ""
-    checksum: object = None
-    rows: dict[_Row, list[_Row]] = field(default_factory=dict)
-    count: int = 0
-    indexes: dict[tuple[int, ...], dict[_Row, set[_Row]]] = field(default_factory=dict)
+    size: int = 0
+    delta: dict[_Row, dict[_Row, int]] = field(default_factory=dict)
+    checksums: Counter[int] = field(default_factory=Counter)
+    referenced: Collection[str] = ()
+    entries: tuple[int, int] = (0, 0)
 
     def __post_init__(self) -> None:
-        key = [at for at, it in enumerate(self.columns) if it.in_key] or range(len(self.columns))
-        self.locating = [at for at in key if any(it in self.columns[at].kind for it in _LOCATING)]
+        key = [at for at, it in enumerate(self.columns) if it.in_key]
+        self.is_heap = not (key and self.is_innodb)  # its rows are stored in the order of their insertion
+        self._locating = [
+            at
+            for at in key or range(len(self.columns))
+            if any(it in self.columns[at].kind for it in _LOCATING)
+        ]
+        self.key = [self.columns[at] for at in self._locating]
+        self.row_sql, self.place_sql = _spelled(self.columns), _spelled(self.key)
 
     def place(self, row: _Row) -> _Row:
-        return tuple(row[at] for at in self.locating)
+        values = row.split(b",")
+        return b",".join([values[at] for at in self._locating])
 
-    def index(self, columns: Sequence[int]) -> dict[_Row, set[_Row]]:
-        """Return a map from the values of some columns to the keys of the rows that have them. Entries may be stale."""
-        if (key := tuple(columns)) not in self.indexes:
-            self.indexes[key] = defaultdict(set)
-            for place, rows in self.rows.items():
-                for row in rows:
-                    self.indexes[key][_folded(row, key)].add(place)
-        return self.indexes[key]
+    def bucket(self, place: _Row) -> int:
+        return crc32(place) % (1 + self.size // _BUCKET_ROWS)
 
-    def where(self, places: Sequence[_Row]) -> str:
-        """Return a WHERE condition that matches exactly the rows with the given key values.
+    @property
+    def bucket_sql(self) -> str:
+        return f"crc32({self.place_sql}) % {1 + self.size // _BUCKET_ROWS}"
 
-        Each column is compared twice. The first comparison can use the index, and the second compares the exact bytes,
-        whatever the collation.
-        """
-
-        def match(column: _Column, value: bytes | None) -> str:
-            exact = "null" if value is None else f"x'{value.hex()}'"
-            by_index = f"{_name(column.name)} = {column.literal(value)} and " if value is not None else ""
-            return f"{by_index}{column.exact()} <=> {exact}"
-
-        columns = [self.columns[at] for at in self.locating]
-        return " or ".join(" and ".join(map(match, columns, place)) or "true" for place in places)
+    def where(self, places: Collection[_Row]) -> str:
+        """Return a condition for the rows at these places. Its first parts can use an index, and its last is exact."""
+        parts, ranges = [], 1
+        for column, values in zip(
+            self.key, zip(*(it.split(b",") for it in places), strict=True), strict=False
+        ):
+            ranges *= len({*values})
+            if _NULL not in values and ranges <= 10 * _BATCH:
+                parts.append(f"{_name(column.name)} in ({','.join(map(column.literal, {*values}))})")
+        return " and ".join([*parts, f"{self.place_sql} in ({','.join(repr(it.decode()) for it in places)})"])
 
 
 class Server:
@@ -123,36 +158,41 @@ class Server:
         try:
             self._driver = library("pymysql")
         except ModuleNotFoundError:
-            raise StoreError("MySQL needs a driver: pip install 'PyMySQL[rsa]'") from None
+            raise StoreError(NO_DRIVER) from None
         self._store, self._prefix, self._remarks = store, prefix, remarks
         self._connection: Any = None
-        self._tables: dict[str, _Table] = {}
+        self._snapshot = sqlite3.connect("", check_same_thread=False)  # a file that is already unlinked
+        self._known: dict[str, _Table] = {}  # all tables that were ever seen
+        self._tables: dict[str, _Table] = {}  # those that can be read now
+        self._required: set[str] = set()  # those that existed at a reset, unlike an action's scratch table
         self._altered: set[str] = set()
-        self._cascades: dict[
-            str, list[tuple[str, list[int], list[int]]]
-        ] = {}  # child, its columns, the parent's
-        self._counters: object = None
-        self._entries: set[_Row] = set()  # of the logs, as far as they have been followed
-        self._is_ahead = self._has_started = False
-        self._delta: Delta = {}
+        self._rewritten: set[str] = set()  # those that a reset fills from the snapshot, whatever their size
+        self._unsorted: set[str] = set()
+        self._children: dict[str, set[str]] = {}  # by foreign keys that cascade
+        self._triggers: list[list[str]] = []  # the schema, the name and the table
+        self._counters: set[tuple[str, ...]] = set()
         self._dropped: list[list[str]] = []  # the statements that create the application's triggers again
-        self._patiently(self._install)
-        self.delta()
-        self._has_started = True
+        try:
+            self._patiently(self._install)
+            self._patiently(self._copy)
+        except BaseException:
+            self.close()
+            raise
 
     def _install(self) -> None:
+        self._known = {}
         self._survey()
-        engines = self._texts(
-            "select table_schema, table_name from information_schema.tables where engine = 'InnoDB'"
-        )
+        self._survey_triggers()
+        self._required = {*self._tables}
         try:
-            for schema, trigger, _ in self._triggers("like"):
-                self._sql(f"drop trigger {_name(schema, trigger)}")
+            for schema, trigger, _ in self._triggers:
+                if trigger.startswith("crosswind_"):
+                    self._sql(f"drop trigger {_name(schema, trigger)}")
             self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
-            for number, (schema, name) in enumerate(engines):
-                if table := self._tables.get(_name(schema, name)):
-                    self._sql(_tracking(table, schema, name, number))
-                    table.log = f"crosswind.log{number}"
+            for name, table in self._tables.items():
+                if table.is_innodb:
+                    self._sql(_tracking(table, name))
+                    table.log = f"crosswind.log{table.number}"
         except self._driver.MySQLError as error:
             if error.args[0] not in _DENIED:
                 raise
@@ -160,180 +200,276 @@ class Server:
                 f"{self._store.name}: changed tables are read whole; as root, reading is quicker"
             )
 
+    def _copy(self) -> None:
+        """Take the snapshot."""
+
+        def entries(name: str, table: _Table) -> Iterator[tuple[int, int, _Row, _Row]]:
+            for row in self._rows(name, "use index ()"):
+                bucket = table.bucket(place := table.place(row))
+                table.checksums[bucket] += _checksum(row)
+                yield table.number, bucket, place, row
+
+        self._snapshot.executescript(
+            "drop table if exists copy; create table copy (number, bucket, place, spelled)"
+        )
+        self._sql("start transaction")
+        for name, table in self._tables.items():
+            table.size, table.checksums = int(self._sql(f"select count(*) from {name}")[0][0]), Counter()
+            self._snapshot.executemany("insert into copy values (?, ?, ?, ?)", entries(name, table))
+        self._sql("commit")
+        self._snapshot.executescript("create index places on copy (number, bucket, place)")
+
     def _survey(self) -> None:
         """Read the tables' columns and their cascading foreign keys."""
-        found: dict[tuple[str, str], list[_Column]] = defaultdict(list)
+        tables = self._texts(f"""select table_schema, table_name, table_type, engine from information_schema.tables
+            where table_schema {_OF_USERS} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
+        columns: dict[tuple[str, str], list[_Column]] = defaultdict(list)
         for schema, table, name, kind, key in self._texts(
             f"""select table_schema, table_name, column_name, data_type, column_key from information_schema.columns
             where table_schema {_OF_USERS} and extra not regexp '(VIRTUAL|STORED) GENERATED'
             order by ordinal_position"""
         ):
-            found[schema, table].append(_Column(name, kind, key == "PRI"))
-        now = {}
-        for schema, table, kind in self._texts(
-            f"select table_schema, table_name, table_type from information_schema.tables where table_schema {_OF_USERS}"
-        ):
-            label = self._prefix + (f"{schema}.{table}" if len({it for it, _ in found}) > 1 else table)
-            if kind in ("BASE TABLE", "SYSTEM VERSIONED"):
-                now[_name(schema, table)] = _Table(label, found[schema, table])
+            columns[schema, table].append(_Column(name, kind, key == "PRI"))
+        self._tables, has_schemas = {}, len({it for it, _ in columns}) > 1
+        for schema, table, kind, engine in tables:
+            name, label = _name(schema, table), self._prefix + (f"{schema}.{table}" if has_schemas else table)
             if kind == "SYSTEM VERSIONED":
                 self._remarks.gap(f"the history of the table `{label}` is neither read nor reset")
-        for name, it in (self._tables | now).items():
-            if name not in now or self._tables.setdefault(name, it).columns != it.columns:
-                self._altered.add(name)
-                self._remarks.altered(self._tables[name].label)
-        keys: dict[tuple[str, str, str], tuple[list[int], list[int]]] = defaultdict(lambda: ([], []))
-        for schema, table, key, column, *of_parent, referenced in self._texts(
-            """select k.table_schema, k.table_name, k.constraint_name, k.column_name, k.referenced_table_schema,
-                k.referenced_table_name, k.referenced_column_name
+            if found := columns.get((schema, table)):
+                known = self._known.setdefault(
+                    name, _Table(len(self._known), schema, label, found, engine == "InnoDB")
+                )
+                if known.columns != found:
+                    self._altered.add(name)
+                elif name not in self._altered:
+                    self._tables[name] = known
+        self._altered |= self._required - self._tables.keys()
+        for name in sorted(self._altered):
+            self._remarks.altered(self._known[name].label)
+        self._children = defaultdict(set)
+        for schema, table, *of_parent, column in self._texts(
+            """select k.table_schema, k.table_name, k.referenced_table_schema, k.referenced_table_name,
+                k.referenced_column_name
             from information_schema.key_column_usage k join information_schema.referential_constraints r
                 on (r.constraint_schema, r.constraint_name, r.table_name)
                     = (k.table_schema, k.constraint_name, k.table_name)
             where concat(delete_rule, update_rule) regexp 'CASCADE|SET' and k.referenced_table_name is not null"""
         ):
-            ends = _name(schema, table), _name(*of_parent)
-            with suppress(KeyError, ValueError):  # a missing parent, or a generated column
-                ours, theirs = ([it.name.lower() for it in now[end].columns] for end in ends)
-                places = ours.index(column.lower()), theirs.index(referenced.lower())
-                for side, at in zip(keys[*ends, key], places, strict=True):
-                    side.append(at)
-        self._cascades = defaultdict(list)
-        for (child, parent, _), columns in keys.items():
-            self._cascades[parent].append((child, *columns))
+            self._children[_name(*of_parent)].add(_name(schema, table))
+            if (parent := self._tables.get(_name(*of_parent))) and column not in parent.referenced:
+                parent.referenced, parent.log = [*parent.referenced, column], ""
 
-    def _triggers(self, like: str) -> list[list[str]]:
-        return self._texts(
+    def _survey_triggers(self) -> None:
+        self._triggers = self._texts(
             f"""select trigger_schema, trigger_name, event_object_table from information_schema.triggers
-            where trigger_schema {_OF_USERS} and trigger_name {like} 'crosswind\\_%' order by action_order"""
+            where trigger_schema {_OF_USERS} order by action_order"""
         )
+        found = {(_name(schema, table), trigger) for schema, trigger, table in self._triggers}
+        for name, table in self._tables.items():
+            if table.log and any((name, f"crosswind_{it}_{table.number}") not in found for it in _EVENTS):
+                table.log = ""
+                self._remarks.slower(table.label, "was replaced or has lost its triggers")
 
     def delta(self) -> Delta:
         def read() -> None:
-            self._sql("start transaction")
-            for name in {*self._tables} - self._altered if self._is_ahead else ():
-                self._load(name, None)
-            self._is_ahead = False
-            self._refresh()
+            self._refresh(self._begin())
             self._sql("commit")
 
         self._patiently(read, may_end=False)
-        return {it: count for it, count in self._delta.items() if it[0] not in self._altered}
+        return self._delta()
 
-    def _refresh(self, *, may_cascade: bool = True) -> None:
-        counters = self._sql(_COUNTERS)
-        if has_ddl := counters != self._counters:
-            self._survey()
-        tables = {name: it for name, it in self._tables.items() if name not in self._altered}
-        entries = {
-            *self._of_logs(
-                "select {name}, max(place), max(whole), count(*) from {log} group by sha2(place, 224)"
-            )
+    def _delta(self) -> Delta:
+        return {
+            (name, row): count
+            for name, table in self._tables.items()
+            for rows in table.delta.values()
+            for row, count in rows.items()
         }
-        logged: dict[str, dict[_Row, bool]] = defaultdict(dict)
-        for name, place, is_whole, _ in entries - self._entries:
-            values = (None if it == "-" else bytes.fromhex(it) for it in place.decode().split(",")[1:])
-            logged[name.decode()][tuple(values)] = is_whole == b"1"
-        uncertain = {*tables} if has_ddl else set()
-        work = [*logged.items()]
-        while work:
-            name, places = work.pop()
-            before = [(place, row) for place in places for row in tables[name].rows.get(place, ())]
-            self._load(name, places)
-            for child, ours, theirs in self._cascades.get(name, ()) if may_cascade else ():
-                lost = [
-                    row
-                    for place, row in before
-                    if places[place]
-                    or not any(_same(row, it, theirs) for it in tables[name].rows.get(place, ()))
-                ]
-                if lost and child in tables:
-                    uncertain.add(child)
-                    index, seen = tables[child].index(ours), logged[child]
-                    hit = {
-                        at: True
-                        for it in lost
-                        for at in index.get(_folded(it, theirs), ())
-                        if not seen.get(at)
-                    }
-                    seen.update(hit)
-                    work.append((child, hit))
-        for name, table in tables.items():
-            if not table.log:
-                if (checksum := self._sql(f"checksum table {name}")) != table.checksum:
-                    self._load(name, None)
-                table.checksum = checksum
-            elif name in uncertain and int(self._sql(f"select count(*) from {name}")[0][0]) != table.count:
-                self._load(name, None)
-        self._counters, self._entries = counters, entries
 
-    def _of_logs(self, query: str) -> list[Any]:
-        tables = ((name, it.log) for name, it in self._tables.items() if it.log and name not in self._altered)
-        parts = [
-            f"({query.format(name=f'_binary 0x{name.encode().hex()}', log=log)})" for name, log in tables
-        ]
-        return self._sql(" union all ".join(parts)) if parts else []
+    def _begin(self) -> set[str]:
+        """Follow changes of the schema, and begin a transaction. Return the tables whose logs may lack changes."""
+        counters = {*map(tuple, self._texts(f"{_COUNTERS}; start transaction"))}
+        if changed := {name for name, _ in counters - self._counters}:
+            # A statement is counted when it begins, so one that is still running needs another look.
+            if not self._sql(_RUNNING_DDL):
+                self._counters = counters
+            if changed & _DEFINING:
+                self._survey()
+            self._survey_triggers()
+            self._sql("start transaction")
+        return {*self._tables} if changed & _REWRITING else set()
 
-    def _load(self, name: str, places: Collection[_Row] | None) -> None:
-        """Reload the rows with the given key values, or all rows if `places` is None, and record what has changed."""
-        table, found = self._tables[name], defaultdict(list)
-        for where in ["true"] if places is None else map(table.where, _batches([*places])):
-            for row in self._sql(
-                f"select {','.join(it.exact() for it in table.columns)} from {name} where {where}"
+    def _refresh(self, suspects: set[str], *, is_reset: bool = False) -> None:
+        """Bring the deltas up to date. is_reset: whether all new changes are ours, which do not cascade"""
+        parents = [name for name, table in self._tables.items() if not table.log]
+        suspects = suspects | {*parents}
+        logs = {
+            name: f"count(*), ifnull(sum(cascades), 0) from {it.log}"
+            for name, it in self._tables.items()
+            if it.log
+        }
+        for name, count, cascades in self._select(logs):
+            table = self._tables[name]
+            if cascades != table.entries[1]:
+                parents.append(name)
+            if count != table.entries[0]:
+                places = {it for (it,) in self._sql(f"select place from {table.log} limit {_BATCH}")}
+                if count > _BATCH or sum(map(len, places)) > _STATEMENT_BYTES:
+                    suspects.add(name)
+                else:
+                    old = [row for it in places for row in self._stored(table, table.bucket(it), it)]
+                    self._load(name, table.where(places), old, places)
+            table.entries = count, cascades
+        below: set[str] = set()
+        while parents and not is_reset:
+            parents += (children := self._children[parents.pop()] - below)
+            below |= children
+        self._compare((suspects | below) & self._tables.keys())
+
+    def _compare(self, names: Collection[str]) -> list[str]:
+        """Read the buckets of these tables whose checksums are not ours, and return the tables that had any."""
+        tables = {name: self._tables[name] for name in names}
+        found: dict[str, Counter[int]] = defaultdict(Counter)
+        for name, bucket, checksum in self._select(
+            {
+                name: f"{it.bucket_sql}, sum(ifnull(crc32(crc32({it.row_sql})), 1)) from {name} group by 2"
+                for name, it in tables.items()
+            }
+        ):
+            found[name][bucket] = checksum
+        differing = [name for name, table in tables.items() if found[name] != table.checksums]
+        for name in differing:
+            table = tables[name]
+            wrong = [it for it in {*found[name], *table.checksums} if found[name][it] != table.checksums[it]]
+            for buckets in (
+                {*wrong[at : at + _BUCKETS_AT_ONCE]} for at in range(0, len(wrong), _BUCKETS_AT_ONCE)
             ):
-                found[table.place(row)].append(row)
-        for place in {*found, *(table.rows if places is None else places)}:
-            old, new = table.rows.pop(place, []), found.get(place, [])
-            if new:
-                table.rows[place] = new
-            if old != new:
-                if self._has_started:
-                    add(self._delta, [((name, it), -1) for it in old] + [((name, it), 1) for it in new])
-                for (columns, index), row in product(table.indexes.items(), new):
-                    index[_folded(row, columns)].add(place)
-                table.count += len(new) - len(old)
+                old = (row for it in buckets for row in self._stored(table, it))
+                places = [it for it in table.delta if table.bucket(it) in buckets]
+                self._load(name, f"{table.bucket_sql} in ({','.join(map(str, buckets))})", old, places)
+        return differing
+
+    def _load(self, name: str, where: str, old: Iterable[_Row], places: Iterable[_Row]) -> None:
+        """Read a part of a table. old: that part of the snapshot. places: that part of the delta, which is replaced"""
+        table, rows = self._tables[name], Counter(self._rows(name, f"where {where}"))
+        rows.subtract(old)
+        for place in places:
+            for row, count in table.delta.pop(place, {}).items():
+                table.checksums[table.bucket(place)] -= count * _checksum(row)
+        for row, count in rows.items():
+            if count:
+                table.delta.setdefault(place := table.place(row), {})[row] = count
+                table.checksums[table.bucket(place)] += count * _checksum(row)
+
+    def _stored(self, table: _Table, *part: object) -> list[_Row]:
+        """Return rows of the snapshot in their order. part: nothing, a bucket, or a bucket and a place"""
+        where = " and ".join(["number = ?", "bucket = ?", "place = ?"][: 1 + len(part)])
+        query = f"select spelled from copy where {where} order by rowid"
+        return [row for (row,) in self._snapshot.execute(query, (table.number, *part))]
+
+    def _rows(self, name: str, clause: str) -> Iterator[_Row]:
+        """Yield rows of the server, without holding them all in memory."""
+        table = self._tables[name]
+        with self._connection.cursor(self._driver.cursors.SSCursor) as cursor:
+            cursor.execute(f"select {table.row_sql} from {name} {clause}")
+            for (row,) in cursor:
+                if row is None:
+                    raise StoreError(
+                        f"a row of `{table.label}` is too long; raise the server's max_allowed_packet"
+                    )
+                yield row
+
+    def _select(self, queries: dict[str, str]) -> list[Any]:
+        """Run a SELECT of numbers for each table in one statement, and return their rows after their table's name."""
+        names, parts = [*queries], [f"(select {at}, {it})" for at, it in enumerate(queries.values())]
+        rows = self._sql(" union all ".join(parts)) if parts else []
+        return [(names[int(at)], *map(int, numbers)) for at, *numbers in rows]
+
+    def verify(self) -> list[str]:
+        wrong: list[str] = []
+
+        def compare() -> None:
+            self._refresh(self._begin())
+            wrong.extend(self._compare([name for name, table in self._tables.items() if table.log]))
+            self._sql("commit")
+
+        self._patiently(compare, may_end=False)
+        for name in wrong:
+            self._known[name].log = ""
+        return sorted(self._known[name].label for name in wrong)
+
+    def keep_order(self, tables: Collection[str]) -> list[str]:
+        names = {it for it in self._unsorted - self._rewritten if self._known[it].label in tables}
+        self._rewritten |= names
+        return sorted(self._known[it].label for it in names)
 
     def restore(self, wanted: Delta) -> None:
-        def write() -> None:
-            with self._without_triggers({name for name, _ in minus(wanted, self.delta())}):
-                # These locks wait for transactions that have written, which would otherwise commit after the reset.
-                self._sql("start transaction")
-                self._of_logs("select count(*) from {log} for update")
-                self._refresh()
-                if self._altered:
-                    raise StoreError(self._remarks.altered(self._tables[min(self._altered)].label))
-                for name, rows in by_table(minus(wanted, self._delta)).items():
-                    self._write(name, rows)
-                self._is_ahead = True  # until the commit, our copy of the rows is ahead of the server's
-                self._refresh(may_cascade=False)
-                for name, _ in self._of_logs("select {name}, 1 from {log} limit 1"):
-                    self._sql(f"delete from {self._tables[name.decode()].log}")
-                self._sql("commit")
-                self._is_ahead, self._entries = False, set()
-
-        for _ in range(3):  # a late write may have reached a table whose triggers were still there
-            self._patiently(write)
-            if not (left := minus(wanted, self.delta())):
+        for attempt in range(_ATTEMPTS):
+            self._patiently(lambda: self._restore(wanted))
+            if not (left := by_table(minus(wanted, self._delta()))):
+                self._required |= self._tables.keys()
                 return
-        raise StoreError(
-            f"the reset could not restore the rows of `{self._tables[min(name for name, _ in left)].label}`"
-        )
+            # At first, a late write may have reached a table whose triggers were still there.
+            for name in left if attempt else ():
+                self._rewritten.add(name)
+                self._remarks.slower(self._known[name].label, "does not take its earlier rows back")
+        raise StoreError(f"the reset could not restore the rows of `{self._known[min(left)].label}`")
 
-    def _write(self, name: str, needed: dict[_Row, int]) -> None:
-        table, places = self._tables[name], [*{self._tables[name].place(row) for row in needed}]
-        rows = Counter(row for place in places for row in table.rows.get(place, ()))
-        rows.update(needed)
-        for batch in _batches(places):
-            self._sql(f"delete from {name} where {table.where(batch)}")
+    def _restore(self, wanted: Delta) -> None:
+        has_triggers = not self._counters or any(
+            not it.startswith("crosswind_") for _, it, _ in self._triggers
+        )
+        with self._without_triggers(self._needed(wanted, self.delta()) if has_triggers else ()):
+            suspects = self._begin()
+            # These locks wait for transactions that have written, which would otherwise commit after the reset.
+            self._select(
+                {name: f"count(*) from {it.log or name} for update" for name, it in self._tables.items()}
+            )
+            self._refresh(suspects)
+            needed, deltas = self._needed(wanted, self._delta()), by_table(wanted)
+            if lost := self._altered or needed.keys() - self._tables.keys():
+                self._disconnect()
+                raise StoreError(self._remarks.altered(self._known[min(lost)].label))
+            whole = {name for name, rows in needed.items() if self._write(name, rows, deltas[name])}
+            if needed:
+                self._refresh(whole, is_reset=True)
+            used = [it for it in self._tables.values() if it.log and it.entries[0]]
+            self._sql("".join(f"delete from {it.log};" for it in used) + "commit")
+            self._unsorted -= whole
+            for table in used:
+                table.entries = 0, 0
+
+    def _needed(self, wanted: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:
+        """Return the rows to add and remove, for each table that a reset must write."""
+        return {name: {} for name in self._unsorted & self._rewritten} | by_table(minus(wanted, delta))
+
+    def _write(self, name: str, needed: dict[_Row, int], delta: dict[_Row, int]) -> bool:
+        """Make a table differ from the snapshot by `delta`. Return whether all of it was written."""
+        table = self._tables[name]
+        places = {*map(table.place, needed)}
+        rows = _applied(
+            [row for it in places for row in self._stored(table, table.bucket(it), it)],
+            {row: count for row, count in delta.items() if table.place(row) in places},
+        )
+        if table.is_heap and rows:
+            self._unsorted.add(name)
+        if is_whole := name in self._rewritten or (name in self._unsorted and table.size <= SMALL_TABLE):
+            rows = _applied(self._stored(table), delta)
+        for where in ["true"] if is_whole else map(table.where, _batches(places)):
+            self._sql(f"delete from {name} where {where}")
         columns = ",".join(_name(it.name) for it in table.columns)
-        for batch in _batches([*rows.elements()]):
-            values = "),(".join(",".join(map(_Column.literal, table.columns, row)) for row in batch)
+        for batch in _batches(rows):
+            values = "),(".join(
+                ",".join(map(_Column.literal, table.columns, row.split(b","))) for row in batch
+            )
             self._sql(f"insert into {name} ({columns}) values ({values})")
+        return is_whole
 
     @contextmanager
     def _without_triggers(self, tables: Collection[str]) -> Iterator[None]:
         """Drop the application's triggers on `tables`, and recreate them after the block. MySQL cannot disable them."""
-        for schema, trigger, table in self._triggers("not like") if tables else ():
-            if _name(schema, table) in tables:
+        for schema, trigger, table in self._triggers if tables else ():
+            if _name(schema, table) in tables and not trigger.startswith("crosswind_"):
                 _, mode, statement, *_ = self._texts(f"show create trigger {_name(schema, trigger)}")[0]
                 self._sql(f"drop trigger {_name(schema, trigger)}")
                 self._dropped.append([f"use {_name(schema)}; set sql_mode = '{mode}'", statement, _SESSION])
@@ -345,9 +481,15 @@ class Server:
 
     def changes(self, delta: Delta) -> Iterator[Change]:
         for name, rows in by_table(delta).items():
-            table = self._tables[name]
+            table = self._known[name]
             spelled = (
-                ({it.name: _shown(it, value) for it, value in zip(table.columns, row, strict=True)}, count)
+                (
+                    {
+                        it.name: it.shown(value)
+                        for it, value in zip(table.columns, row.split(b","), strict=True)
+                    },
+                    count,
+                )
                 for row, count in rows.items()
             )
             yield from paired(table.label, [it.name for it in table.columns if it.in_key], spelled, "mysql")
@@ -362,9 +504,9 @@ class Server:
             try:
                 return work()
             except self._driver.MySQLError as error:
-                self.close()
+                self._disconnect()
                 waited_s = time.monotonic() - began
-                if waited_s > 5 * PATIENCE_S or error.args[0] not in (*_LOCKED, *_LOST):
+                if waited_s > 5 * PATIENCE_S or error.args[0] not in (*_LOCKED, *_LOST, *_STALE):
                     raise StoreError(error.args[-1]) from None
                 if error.args[0] in _LOCKED and may_end and waited_s > PATIENCE_S:
                     self._end_transactions()
@@ -377,25 +519,34 @@ class Server:
             for (thread,) in self._texts(old):
                 self._sql(f"kill {thread}")
                 self._remarks.ended(self._store)
-        self.close()
+        self._disconnect()
+
+    def _connect(self) -> Any:
+        return self._driver.connect(
+            host=self._store.address[0],
+            port=self._store.address[1],
+            user=self._store.user or "root",
+            password=self._store.password.encode(),
+            charset="utf8mb4",
+            use_unicode=False,
+            conv={},
+            autocommit=True,
+            read_timeout=ANSWER_S,
+            client_flag=1 << 16,  # several statements in one query
+            init_command=_SESSION,
+        )
 
     def _sql(self, statements: str) -> list[Any]:
         """Return the rows of the first statement, with each value as bytes or None."""
         if not self._connection:
-            store = self._store
-            self._connection = self._driver.connect(
-                host=store.address[0],
-                port=store.address[1],
-                user=store.user or "root",
-                password=store.password.encode(),
-                charset="utf8mb4",
-                use_unicode=False,
-                conv={},
-                autocommit=True,
-                read_timeout=ANSWER_S,
-                client_flag=1 << 16,  # several statements in one query
-                init_command=_SESSION,
-            )
+            # Our spelling doubles a row's length. A session gets its limit from the global one when it begins.
+            with self._connect() as first, suppress(self._driver.OperationalError):
+                first.query(f"set global max_allowed_packet = {_MOST_PACKET_BYTES}")
+                try:
+                    self._connection = self._connect()
+                finally:
+                    first.query("set global max_allowed_packet = @@session.max_allowed_packet")
+            self._connection = self._connection or self._connect()
             self._sql("set session transaction isolation level repeatable read")
         with self._connection.cursor() as cursor:
             cursor.execute(statements)
@@ -404,51 +555,62 @@ class Server:
     def _texts(self, query: str) -> list[list[str]]:
         return [[(it or b"").decode() for it in row] for row in self._sql(query)]
 
-    def close(self) -> None:
+    def _disconnect(self) -> None:
+        """End the connection. Its transaction is rolled back, so the next read compares all tables."""
         if self._connection and self._connection.open:
             self._connection.close()
-        self._connection, self._counters, self._entries = None, None, set()
+        self._connection, self._counters = None, set()
+        for table in self._known.values():
+            table.entries = 0, 0
+
+    def close(self) -> None:
+        self._disconnect()
+        self._snapshot.close()
 
 
-def _tracking(table: _Table, schema: str, name: str, number: int) -> str:
-    """Return the SQL that creates a table's change log and the triggers that fill it.
-
-    Each log entry has the row's key values, and a flag that is set for an insert or delete but not for an update.
-    """
-
-    def entry(row: str, is_whole: int) -> str:
-        values = "".join(f", ifnull(hex({table.columns[at].exact(row)}), '-')" for at in table.locating)
-        return f"(concat_ws(',', ''{values}), {is_whole})"
-
-    entries = {
-        "insert": entry("new.", 1),
-        "update": f"{entry('old.', 0)}, {entry('new.', 0)}",
-        "delete": entry("old.", 1),
-    }
-    return f"create table crosswind.log{number} (place longblob, whole bool) engine InnoDB;" + ";".join(
-        f"""create trigger {_name(schema, f"crosswind_{event}_{number}")} after {event} on {_name(schema, name)}
-        for each row insert into crosswind.log{number} values {values}"""
-        for event, values in entries.items()
+def _tracking(table: _Table, name: str) -> str:
+    """Return the SQL that creates a table's log and its triggers. An entry has a place, and whether it may cascade."""
+    old, new, log = _spelled(table.key, "old."), _spelled(table.key, "new."), f"crosswind.log{table.number}"
+    same = (f"cast(old.{it} as binary) <=> cast(new.{it} as binary)" for it in map(_name, table.referenced))
+    entries = f"({new}, 0)", f"({old}, not ({' and '.join(same) or 'true'})), ({new}, 0)", f"({old}, 1)"
+    return f"create table {log} (place longblob, cascades bool) engine InnoDB;" + ";".join(
+        f"""create trigger {_name(table.schema, f"crosswind_{event}_{table.number}")} after {event} on {name}
+        for each row insert into {log} values {values}"""
+        for event, values in zip(_EVENTS, entries, strict=True)
     )
 
 
-def _same(one: _Row, other: _Row, columns: Sequence[int]) -> bool:
-    return all(one[at] == other[at] for at in columns)
+def _spelled(columns: Sequence[_Column], prefix: str = "") -> str:
+    """Return an SQL expression for the values of these columns as a `_Row`."""
+    return "concat(" + (", ',', ".join(it.exact(prefix) for it in columns) or "''") + ")"
 
 
-def _folded(row: _Row, columns: Sequence[int]) -> _Row:
-    """Return a row's values in the given columns, lowercased and without trailing spaces, as usual collations do."""
-    return tuple((row[at] or b"").lower().rstrip() for at in columns)
+def _checksum(row: _Row) -> int:
+    """Return a row's share of a checksum. One CRC is linear, so equal changes of two rows would cancel too often."""
+    return crc32(b"%d" % crc32(row))
 
 
-def _shown(column: _Column, value: bytes | None) -> str | None:
-    return (
-        None if value is None else f"\\x{value.hex()}" if column.is_binary else value.decode(errors="replace")
-    )
+def _applied(rows: Iterable[_Row], delta: dict[_Row, int]) -> list[_Row]:
+    """Return the rows that a delta leaves, in their order, and then those that it adds."""
+    left, kept = Counter(delta), []
+    for row in rows:
+        if left[row] < 0:
+            left[row] += 1
+        else:
+            kept.append(row)
+    return [*kept, *left.elements()]
 
 
-def _batches(rows: Sequence[_Row]) -> Iterator[Sequence[_Row]]:
-    return (rows[at : at + _BATCH] for at in range(0, len(rows), _BATCH))
+def _batches(rows: Iterable[_Row]) -> Iterator[list[_Row]]:
+    batch, size = list[_Row](), 0
+    for row in rows:
+        if batch and (len(batch) == _BATCH or size + len(row) > _STATEMENT_BYTES):
+            yield batch
+            batch, size = [], 0
+        batch.append(row)
+        size += len(row)
+    if batch:
+        yield batch
 
 
 def _name(*parts: str) -> str:

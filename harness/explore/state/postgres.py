@@ -2,8 +2,11 @@
 
 Triggers append each added or removed row to a log, within the application's transaction. The log has no index and
 no sequence, so writers never block each other on it, and `lastval()` is not affected. The log is stored in
-information_schema, which applications skip when they list their tables. Tables without our triggers are read in full.
-These are tables that were created later, and unlogged tables, which a crash empties without firing a trigger.
+information_schema, which applications skip when they list their tables.
+
+A snapshot of all rows is stored beside the log. A table whose triggers cannot be trusted is compared with it:
+one that is new, replaced or unlogged, whose triggers were switched off, or whose checksum contradicts the log.
+The snapshot also gives each row its position, by which a reset restores the order of the rows.
 """
 
 from __future__ import annotations
@@ -11,14 +14,16 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from crosswind.harness.explore.state.postgres_wire import Connection, Refused
 from crosswind.harness.explore.state.tracker import (
     PATIENCE_S,
+    SMALL_TABLE,
     Change,
     Delta,
     Remarks,
@@ -29,9 +34,12 @@ from crosswind.harness.explore.state.tracker import (
     by_table,
     minus,
     paired,
+    readable,
 )
 
 _LOG = "information_schema.crosswind_log"
+_SNAPSHOT = "information_schema.crosswind_snapshot"
+_POSITION = "information_schema.crosswind_position"
 # With these, a row has the same text in each session, and that text is exact.
 _SPELLING = {
     "TimeZone": "UTC",
@@ -39,42 +47,65 @@ _SPELLING = {
     "IntervalStyle": "postgres",
     "extra_float_digits": "3",
     "bytea_output": "hex",
-    "search_path": "public",
 }
 _SESSION = _SPELLING | {
     "application_name": "crosswind",
+    "crosswind.resets": "on",
     "client_encoding": "UTF8",
     "standard_conforming_strings": "on",
     "default_transaction_isolation": "read committed",
     "synchronous_commit": "local",
+    "jit": "off",
+    "synchronize_seqscans": "off",
     "statement_timeout": "0",
     "deadlock_timeout": "100ms",  # autovacuum then gives way to us, and we to the application
     "lock_timeout": "200ms",
     "session_replication_role": "replica",  # turns off the application's triggers and foreign keys
 }
+# The functions in a table's checks and indexes may need any schema.
+_SEARCH_PATH = """
+    select concat_ws(',', nullif(current_setting('search_path'), ''), string_agg(quote_ident(nspname), ','))
+    from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'"""
+_FUNCTION = "language plpgsql security definer " + " ".join(
+    f"set {it} from current" for it in (*_SPELLING, "search_path")
+)
+# In the log, an entry without a name says that the schema may have changed.
 _INSTALL = f"""
-    drop function if exists {_LOG} cascade; drop table if exists {_LOG};
-    create table {_LOG} (name text, spelled text, copies int);
-    create function {_LOG}() returns trigger language plpgsql security definer
-    {" ".join(f"set {name} from current" for name in _SPELLING)} as $$ begin
+    drop function if exists {_LOG}, {_LOG}_ddl, {_POSITION} cascade; drop table if exists {_LOG}, {_SNAPSHOT};
+    create table {_LOG} (name text collate "C", spelled text collate "C", copies int,
+        at timestamptz default clock_timestamp()) with (autovacuum_enabled = off);
+    create table {_SNAPSHOT} (name text collate "C", spelled text collate "C", copies int, position bigint);
+    create function {_POSITION}(text, anyelement) returns bigint immutable {_FUNCTION} as $$ begin
+        return (select min(position) from {_SNAPSHOT} where name = $1 and hashtextextended(spelled, 0)
+            = (select hashtextextended($2::text collate "C", 0)));
+    end $$;
+    grant execute on function {_POSITION} to public;
+    create function {_LOG}_ddl() returns event_trigger {_FUNCTION} as $$ begin
+        if current_setting('crosswind.resets', true) is null then insert into {_LOG} values ('', '', 1); end if;
+    end $$;
+    create event trigger crosswind on ddl_command_end execute procedure {_LOG}_ddl();
+    alter event trigger crosswind enable always;
+    create function {_LOG}() returns trigger {_FUNCTION} as $$ begin
         if tg_op in ('UPDATE', 'DELETE') then insert into {_LOG} values (tg_argv[0], old::text, -1); end if;
         if tg_op in ('UPDATE', 'INSERT') then insert into {_LOG} values (tg_argv[0], new::text, 1); end if;
         if tg_op = 'TRUNCATE' then execute format(
-            'insert into {_LOG} select %L, row(t.*)::text, -1 from only %s t', tg_argv[0], tg_relid::regclass);
+            'insert into {_LOG} select %L, %s::text, -1 from only %s t', tg_argv[0], tg_argv[1], tg_relid::regclass);
         end if;
         return null;
     end $$;"""
 _TRIGGERS = f"""
     create trigger crosswind after insert or update or delete on {{0}} for each row execute procedure {_LOG}({{1}});
-    create trigger crosswind_truncate before truncate on {{0}} execute procedure {_LOG}({{1}});
+    create trigger crosswind_truncate before truncate on {{0}} execute procedure {_LOG}({{1}}, {{2}});
     alter table {{0}} enable always trigger crosswind, enable always trigger crosswind_truncate;"""
 _TABLES = """
     select format('%I.%I', nspname, relname), relkind, relpersistence,
-        (select json_agg(json_build_array(attname, atttypid::regtype, attgenerated = '') order by attnum)
+        (pg_identify_object('pg_class'::regclass, coalesce(pg_partition_root(c.oid), c.oid), 0)).identity,
+        (select json_agg(json_build_array(attname, atttypid::regtype, attgenerated) order by attnum)
             from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped),
         (select json_agg(attname order by attnum) from pg_index join pg_attribute on attrelid = indrelid
             where indrelid = c.oid and indisprimary and attnum = any(indkey)),
-        (select count(*) from pg_trigger where tgrelid = c.oid and tgname ~ '^crosswind' and tgenabled = 'A')
+        (select string_agg(oid || '/' || xmin, ',' order by oid) from pg_trigger
+            where tgrelid = c.oid and tgname ~ '^crosswind')
     from pg_class c join pg_namespace n on n.oid = relnamespace
     where relkind in ('r', 'm', 'f') and nspname !~ '^pg_' and nspname <> 'information_schema'"""
 _DATABASES = "select datname from pg_database where datallowconn and not datistemplate order by 1"
@@ -82,22 +113,54 @@ _END_BLOCKERS = """
     select pg_terminate_backend(pid) from pg_stat_activity
     where datname = current_database() and backend_type = 'client backend' and pid <> pg_backend_pid()
         and xact_start < now() - interval '1 s'
-        and pid in (select pid from pg_locks where locktype = 'relation' and mode <> 'AccessShareLock')"""
+        and pid in (select pid from pg_locks where locktype = 'relation'
+            and (mode <> 'AccessShareLock' or relation = any({}::regclass[])))"""
+# These statements switch off what may refuse or change a row that the table once held, and switch it on again.
+# They edit the catalog within the reset's transaction, so the application never sees it, and no row is validated.
+_OBSTACLES = """
+    select 'update pg_class set relchecks = 0, relhastriggers = false, relhasrules = false where oid = ' || oid,
+        format('update pg_class set relchecks = %s, relhastriggers = %L, relhasrules = %L where oid = %s',
+            relchecks, relhastriggers, relhasrules, oid)
+    from pg_class where oid = {0}::regclass
+    union all select format('alter %s drop constraint %I', owner, conname),
+        format('alter %s add constraint %I %s', owner, conname, pg_get_constraintdef(oid))
+    from pg_constraint, coalesce('domain ' || nullif(contypid, 0)::regtype, 'table ' || {0}) owner
+    where not convalidated and (contypid <> 0 or contype = 'n' and conrelid = {0}::regclass)"""
+_CHECKSUM = 'coalesce(sum(hashtextextended(spelled collate "C", 0)::numeric * copies), 0)'
+# Deleted entries slow the log down, but TRUNCATE costs more than DELETE.
+_MOST_LOG_BYTES = 200_000
+# After this many waits in vain, a reader is taken to keep its transaction open for good.
+_MOST_WAITS = 3
 _T = TypeVar("_T")
 _LOCKED = ("55P03", "40P01")
+_DEADLOCK, _MISSING = "40P01", ("42P01", "42703", "3F000")  # a table, a column or a schema
+_SCHEMA = re.compile(r'(?:"[^"]*")+|[^.]+')
 _FIELD = re.compile(r'[(,](?:"((?:[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
 
 
 @dataclass(frozen=True)
 class _Table:
-    columns: list[tuple[str, str, bool]]  # the name, the type, and whether it is stored, not generated
+    columns: list[tuple[str, str, str]]  # the name, the type, and how it is generated, if it is
     key: list[str]
-    is_logged: bool
+    root: str = field(compare=False)  # the table of which it is a partition, or itself
+    is_durable: bool = field(compare=False)  # a crash empties an unlogged table, without a trigger
+    triggers: str | None = field(compare=False)  # changes whenever one of our triggers does
+
+    @property
+    def record(self) -> str:
+        return self.record_of("t")
+
+    def record_of(self, alias: str) -> str:
+        """Return SQL for a row as a trigger sees it, which is without the values of virtual columns."""
+        values = ("null::text" if how == "v" else f"{alias}.{_name(it)}" for it, _, how in self.columns)
+        return f"row({','.join(values)})"
 
     def row(self, spelled: str) -> Row:
         row = {}
         for (name, kind, _), found in zip(self.columns, _FIELD.finditer(spelled), strict=False):
             text = re.sub(r'(?s)["\\](.)', r"\1", found[1]) if found[1] is not None else found[2] or None
+            if kind == "bytea" and text:
+                text = readable(bytes.fromhex(text[2:]))
             row[name] = text == "t" if kind == "boolean" and text else text
         return row
 
@@ -121,39 +184,95 @@ class Database:
     def __init__(self, store: Store, name: str, known: list[str], remarks: Remarks) -> None:
         self._store, self.name, self._known, self._remarks, self.prefix = store, name, known, remarks, ""
         self._connection: Connection | None = None
-        self.tables: dict[str, _Table] = {}
+        self._settings = dict(_SESSION)
+        self.tables: dict[str, _Table] = {}  # all that were ever seen, as they were then
+        self._present: dict[str, _Table] = {}
+        self._required: set[str] = (
+            set()
+        )  # the tables that existed at a reset, unlike an action's scratch table
         self._altered: set[str] = set()
-        self._offset: Delta = {}  # what must be added to the log and the whole tables to get the delta
+        self._logged: set[str] = set()  # the tables whose log is trusted
+        self._checksums: dict[str, int] = {}  # of the snapshot
+        self._sizes = Counter[str]()
+        self._offset: Delta = {}  # the delta when the log was last emptied
+        self._delta: Delta = {}
+        self._commits: object = None  # the transactions that had ended at the last read
+        self._ddl: int | None = None  # how many changes of the schema the log had then
+        self._forced: set[str] = set()  # the tables for which a reset in place has failed
+        self._unsorted: set[str] = set()  # the tables whose rows may be out of order
+        self._ordered: set[str] = set()  # those whose order is restored at any cost
+        self._waits = Counter[str]()
+        self._is_contended = False
+        self._settings["search_path"] = self._sql(_SEARCH_PATH)[0][0]
+        self.close()
         self._patiently(self._install)
-        self._offset = minus({}, self.delta())
 
     def _install(self) -> None:
-        logged = [name for name, kind, kept, *_ in self._sql(_TABLES) if (kind, kept) == ("r", "p")]
-        self._sql(_INSTALL + "".join(_TRIGGERS.format(name, _text(name)) for name in logged))
+        self._sql(f"begin; {_INSTALL}")
+        for name, table in self._catalog().items():
+            if table.is_durable:
+                self._sql(_TRIGGERS.format(name, _text(name), _text(table.record)))
+                self._logged.add(name)
+            self._sql(f"""insert into {_SNAPSHOT} select {_text(name)}, {table.record}::text, 1, row_number() over ()
+                from only {name} t""")
+        for name, size, checksum in self._sql(
+            f"select name, count(*), {_CHECKSUM} from {_SNAPSHOT} group by 1"
+        ):
+            self._sizes[name], self._checksums[name] = int(size), int(checksum)
         self.tables = self._catalog()
+        self._required = {*self.tables}
+        self._sql(
+            f"create index on {_SNAPSHOT} (name, hashtextextended(spelled, 0)); analyze {_SNAPSHOT}; commit"
+        )
 
     def delta(self) -> Delta:
-        return self._patiently(self._read, may_end=False)
+        def read() -> Delta:
+            if (commits := self._sql("select txid_current_snapshot()")) != self._commits:
+                self._delta, self._commits = self._read(), commits
+            return self._delta
+
+        return self._patiently(read, may_end=False)
 
     def _read(self) -> Delta:
-        now = self._catalog()
-        for name, table in (self.tables | now).items():
-            if self.tables.setdefault(name, table) != now.get(name):
-                self._altered.add(name)
-                self._remarks.altered(self._label(name))
-        parts = [f"select name, spelled, sum(copies) from {_LOG} group by 1, 2 having sum(copies) <> 0"] + [
-            f"select {_text(name)}, row(t.*)::text, count(*) from only {name} t group by 2"
-            for name, table in now.items()
-            if not table.is_logged
+        """Return the delta, with the rows of the log in the order in which they were written."""
+        compared = self._present.keys() - self._logged - self._altered if self._ddl is not None else ()
+        parts = [f"select * from {_LOG}"] + [
+            f"""select {_text(name)}, {self.tables[name].record}::text, 1, null from only {name} t
+            union all select name, spelled, -copies, null from {_SNAPSHOT} where name = {_text(name)}
+            union all select name, spelled, -copies, null from {_LOG} where name = {_text(name)}"""
+            for name in compared
         ]
-        rows = (((name, row), int(count)) for name, row, count in self._sql(" union all ".join(parts)))
-        return {it: n for it, n in add(dict(self._offset), rows).items() if it[0] not in self._altered}
+        found = self._sql(f"""select name, spelled, sum(copies) from ({" union all ".join(parts)}) entries
+            group by 1, 2 having sum(copies) <> 0 order by max(at), 2""")
+        rows = {(name, row): int(count) for name, row, count in found}
+        if (ddl := rows.pop(("", ""), 0)) != self._ddl:
+            self._survey()
+            self._ddl = ddl
+            return self._read()
+        delta = {it: count for it, count in self._offset.items() if it[0] in self._logged}
+        return add(delta, (it for it in rows.items() if it[0][0] not in self._altered))
+
+    def _survey(self) -> None:
+        self._present = self._catalog()
+        for name in self._required | self._present.keys():
+            table = self._present.get(name)
+            if not table or self.tables.setdefault(name, table) != table:
+                self._altered.add(name)
+                self._logged.discard(name)
+                self._remarks.altered(self._label(name))
+            elif name in self._logged and not (
+                table.is_durable and table.triggers == self.tables[name].triggers
+            ):
+                self._logged.remove(name)
+                self._remarks.slower(self._label(name), "was replaced or had its triggers switched off")
 
     def _catalog(self) -> dict[str, _Table]:
         tables, store = {}, self._store.name
-        for name, kind, _, columns, key, triggers in self._sql(_TABLES):
+        for name, kind, kept, root, columns, key, triggers in self._sql(_TABLES):
             if kind == "r":
-                tables[name] = _Table(json.loads(columns or "[]"), json.loads(key or "[]"), triggers == "2")
+                tables[name] = _Table(
+                    json.loads(columns or "[]"), json.loads(key or "[]"), root, kept == "p", triggers
+                )
             else:
                 what = "materialized view" if kind == "m" else "foreign table"
                 self._remarks.gap(f"{store}: the {what} `{self._label(name)}` is neither read nor reset")
@@ -163,51 +282,141 @@ class Database:
                 self._remarks.gap(f"{store}: {what} neither read nor reset")
         return tables
 
-    def restore(self, wanted: Delta) -> None:
-        self._patiently(lambda: self._restore(wanted))
-
-    def _restore(self, wanted: Delta) -> None:
-        # The lock waits for transactions that have written, which would otherwise commit after the reset.
-        self._sql(f"begin; lock table {_LOG}")
-        needed = minus(wanted, self._read())
-        if self._altered:
-            raise StoreError(self._remarks.altered(self._label(min(self._altered))))
-        for name, rows in by_table(needed).items():
-            self._sql(self._statements(name, rows))
-        if needed and (left := minus(wanted, self._read())):
-            raise StoreError(
-                f"the reset could not restore the rows of `{self._label(min(left)[0])}`;"
-                " check whether the table has an ALWAYS trigger"
+    def verify(self) -> list[str]:
+        def compare() -> set[str]:
+            self._ddl = self._commits = None
+            self._sql("begin isolation level repeatable read")
+            undone = by_table(minus({}, self._read()))
+            queries = "".join(
+                f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows(undone[name])}
+                union all select {self.tables[name].record}::text, 1 from only {name} t) found;"""
+                for name in self._logged
             )
-        logged = self._sql(f"select name, spelled, sum(copies) from {_LOG} group by 1, 2")
-        self._sql(f"truncate {_LOG}; commit" if logged else "commit")
-        add(self._offset, (((name, row), int(count)) for name, row, count in logged))
+            return {
+                name for name, it in self._sql(f"{queries} commit") if int(it) != self._checksums.get(name, 0)
+            }
 
-    def _statements(self, name: str, rows: dict[str, int]) -> str:
+        # A concurrent TRUNCATE can spoil one comparison.
+        wrong = self._patiently(compare, may_end=False) and self._patiently(compare, may_end=False)
+        self._logged -= wrong
+        return sorted({*map(self._label, wrong)})
+
+    def keep_order(self, tables: Collection[str]) -> list[str]:
+        names = {it for it in self._unsorted - self._ordered if self._label(it) in tables}
+        self._ordered |= names
+        return sorted({*map(self._label, names)})
+
+    def restore(self, wanted: Delta) -> None:
+        while refused := self._patiently(lambda: self._restore(wanted)):
+            self._sql("rollback")
+            if refused in self._forced:
+                raise StoreError(f"the reset could not restore the rows of `{self._label(refused)}`")
+            self._forced.add(refused)
+            self._remarks.slower(self._label(refused), "does not take its earlier rows back")
+
+    def _restore(self, wanted: Delta) -> str | None:
+        """Restore the rows and commit, or return a table that does not get its rows back."""
+        if self._ddl is None:
+            self._read()
+        # The locks wait for transactions that have written, which would otherwise commit after the reset.
+        # A writer locks its row before the log. After a deadlock, we therefore lock its table before the log.
+        compared = self._present.keys() - self._logged
+        locked = compared | ({name for name, _ in self._read()} if self._is_contended else set())
+        moved = self._sql(f"""begin; set constraints all immediate;
+            lock table {",".join([*sorted(locked), _LOG])} in share row exclusive mode;
+            select distinct name from {_LOG} where copies < 0""")
+        needed = by_table(minus(wanted, self._read()))
+        if lost := self._altered or needed.keys() - self._present.keys():
+            raise StoreError(self._remarks.altered(self._label(min(lost))))
+        for name, rows in needed.items():
+            try:
+                self._sql(
+                    self._rewriting(name, wanted) if name in self._forced else self._patching(name, rows)
+                )
+            except Refused as error:
+                if error.code in _LOCKED or name in self._forced:
+                    raise
+                return name
+        if needed and (left := minus(wanted, self._read())):
+            return min(left)[0]
+        gaining = {name for name, rows in needed.items() if max(rows.values()) > 0 or name in self._forced}
+        unsorted = {*self._unsorted, *compared, *gaining, *(name for (name,) in moved)} & self._present.keys()
+        tables = by_table(wanted)
+        unsorted = {name for name in sorted(unsorted) if not self._sort(name, tables[name])}
+        is_bloated = int(self._sql(f"select pg_relation_size('{_LOG}')")[0][0]) > _MOST_LOG_BYTES
+        self._sql(f"{'truncate' if is_bloated else 'delete from'} {_LOG}; commit")
+        self._offset, self._unsorted, self._ddl, self._commits = wanted, unsorted, 0, None
+        self._required |= self._present.keys()
+        return None
+
+    def _patching(self, name: str, rows: dict[str, int]) -> str:
+        """Return SQL that removes and adds these rows."""
         table, statements = self.tables[name], ""
-        if lost := ",".join(
-            f"({_text(row)}, {_text(row)}::{name}, {-n})" for row, n in rows.items() if n < 0
-        ):
+        if lost := {row: -count for row, count in rows.items() if count < 0}:
             by_key = "".join(f" and t.{it} = (v.r).{it}" for it in map(_name, table.key))
             statements += f"""delete from only {name} where ctid = any(array(select place from (
-                select t.ctid place, v.n, row_number() over (partition by v.spelled) i
-                from (values {lost}) v(spelled, r, n) join only {name} t on row(t.*)::text = v.spelled{by_key}
-                ) found where i <= n));"""
-        if gained := ",".join(f"({_text(row)}::{name}, {n})" for row, n in rows.items() if n > 0):
-            columns = [_name(column) for column, _, is_stored in table.columns if is_stored]
-            statements += f"""insert into {name} ({",".join(columns)}) overriding system value
-                select {",".join(f"(r).{it}" for it in columns)}
-                from (values {gained}) v(r, n), generate_series(1, n)"""
+                select t.ctid place, v.copies, row_number() over (partition by v.spelled order by t.ctid desc) i
+                from (select *, spelled::{name} r from {_rows(lost)} offset 0) v
+                join only {name} t on {table.record}::text = v.spelled{by_key}) found where i <= copies));"""
+        if gained := {row: count for row, count in rows.items() if count > 0}:
+            statements += self._inserting(name, _rows(gained))
         return statements
 
+    def _rewriting(self, name: str, wanted: Delta) -> str:
+        """Return SQL that fills a table from the snapshot, past its checks, rules and triggers, including ours."""
+        self._logged.discard(name)
+        rows = f"""(select spelled, sum(copies) copies from (select spelled, copies from {_rows(by_table(wanted)[name])}
+            union all select spelled, copies from {_SNAPSHOT} where name = {_text(name)}) parts group by 1) v"""
+        off, on = zip(*self._sql(_OBSTACLES.format(_text(name))), strict=True)
+        steps = *reversed(off), f"delete from only {name}", self._inserting(name, rows), *on
+        return ";".join([f"lock table {name} in share row exclusive mode", *steps])
+
+    def _inserting(self, name: str, rows: str) -> str:
+        columns = [_name(column) for column, _, generated in self.tables[name].columns if not generated]
+        return f"""insert into {name} ({",".join(columns)}) overriding system value
+            select {",".join(f"(r).{it}" for it in columns)}
+            from (select spelled::{name} r, copies from {rows} offset 0) typed, generate_series(1, copies)"""
+
+    def _sort(self, name: str, delta: dict[str, int]) -> bool:
+        """Store a table's rows in the order of their positions. Return False if that would cost too much."""
+        size = self._sizes[name] + sum(delta.values())
+        if name not in self._ordered and (size > SMALL_TABLE or self._waits[name] >= _MOST_WAITS):
+            return False
+        record, named = self.tables[name].record, f"from {_SNAPSHOT} s where name = {_text(name)}"
+        position = f"(select min(position) {named} and hashtextextended(s.spelled, 0) = hashtextextended(v.spelled, 0))"
+        # A row that is newer than the snapshot gets its position once, so that all resets agree on it.
+        if size > 1 and self._sql(f"""
+            insert into {_SNAPSHOT} select {_text(name)}, spelled, 0, (select count(*) {named}) + row_number() over ()
+            from {_rows(delta)} where {position} is null;
+            select from (select at < lag(at) over (order by place) is_early from (select place, {position} at
+                from (select ctid place, {record}::text collate "C" spelled from only {name} t) v offset 0) found) pairs
+            where is_early limit 1"""):
+            self._waits[name] += 1
+            try:
+                # Only CLUSTER stores rows in a given order. INSERT fills the gaps in earlier pages.
+                self._sql(f"""savepoint sorting; lock table only {name};
+                    create index crosswind_order on {name}
+                        ({_POSITION}({_text(name)}, {self.tables[name].record_of(name)}));
+                    cluster {name} using crosswind_order; drop index {_SCHEMA.findall(name)[0]}.crosswind_order""")
+            except Refused as error:
+                if error.code in _LOCKED or name in self._ordered:
+                    raise
+                self._sql("rollback to sorting")
+                return False
+            self._waits[name] = 0
+        return True
+
     def changes(self, delta: Delta) -> Iterator[Change]:
+        tables: dict[tuple[str, ...], list[tuple[Row, int]]] = defaultdict(list)
         for name, rows in by_table(delta).items():
             table = self.tables[name]
-            spelled = ((table.row(row), count) for row, count in rows.items())
-            yield from paired(self._label(name), table.key, spelled, "postgres")
+            tables[self._label(name), *table.key] += [(table.row(row), count) for row, count in rows.items()]
+        for (label, *key), counted in tables.items():
+            yield from paired(label, key, counted, "postgres")
 
     def _label(self, name: str) -> str:
-        return self.prefix + name.removeprefix("public.").replace('"', "")
+        root = self.tables[name].root if name in self.tables else name
+        return self.prefix + root.removeprefix("public.").replace('"', "")
 
     def _patiently(self, work: Callable[[], _T], *, may_end: bool = True) -> _T:
         """Call `work`, and retry it after a lock error or a lost connection.
@@ -222,23 +431,30 @@ class Database:
             except (OSError, StoreError) as error:
                 self.close()
                 waited_s = time.monotonic() - began
-                is_locked = isinstance(error, Refused) and error.code in _LOCKED
-                if waited_s > 5 * PATIENCE_S or not (
-                    is_locked or (was_connected and isinstance(error, OSError))
-                ):
+                code = error.code if isinstance(error, Refused) else ""
+                is_stale = code in _MISSING or (was_connected and isinstance(error, OSError))
+                if waited_s > 5 * PATIENCE_S or not (code in _LOCKED or is_stale):
                     raise
-                if is_locked and may_end and waited_s > PATIENCE_S and self._sql(_END_BLOCKERS):
+                self._is_contended |= code == _DEADLOCK
+                ending = _END_BLOCKERS.format(f"array[{','.join(map(_text, self._ordered))}]")
+                if code in _LOCKED and may_end and waited_s > PATIENCE_S and self._sql(ending):
                     self._remarks.ended(self._store)
 
     def _sql(self, statements: str) -> list[list[Any]]:
         if not self._connection:
-            self._connection = Connection(self._store, self.name, _SESSION | {"jit": "off"})
+            self._connection = Connection(self._store, self.name, self._settings)
         return self._connection.query(statements)
 
     def close(self) -> None:
         if self._connection:
             self._connection.close()
-        self._connection = None
+        self._connection = self._commits = self._ddl = None
+
+
+def _rows(rows: dict[str, int]) -> str:
+    """Return SQL for a table `v` of these rows and their copies."""
+    spelled, copies = ",".join(map(_text, rows)), ",".join(map(str, rows.values()))
+    return f"unnest(array[{spelled}]::text[], array[{copies}]::int[]) v(spelled, copies)"
 
 
 def _text(value: str) -> str:

@@ -2,11 +2,13 @@
 
 All keys are read once. After that, the server reports changed keys through CLIENT TRACKING, which needs no server
 configuration. After a flush, a swap of databases or a restart, all keys are read again.
+A reset restores the DUMP of each key that was touched, and so also undoes what no state shows, such as idle times.
 """
 
 from __future__ import annotations
 
 import json
+import math
 import re
 import time
 from collections import defaultdict
@@ -20,15 +22,19 @@ from crosswind.system.libraries import library
 
 _READ = """
 local commands = {string = {'GET'}, list = {'LRANGE', 0, -1}, set = {'SMEMBERS'}, hash = {'HGETALL'},
-    zset = {'ZRANGE', 0, -1, 'WITHSCORES'}, stream = {'XRANGE', '-', '+'}}
+    zset = {'ZRANGE', 0, -1, 'WITHSCORES'}}
 local found = {}
 for _, key in ipairs(KEYS) do
     local kind = redis.call('TYPE', key).ok
     if kind ~= 'none' then
         local command = commands[kind] or {'DUMP'}
-        local value = redis.call(command[1], key, unpack(command, 2))
-        if kind == 'stream' then value = {value, redis.call('XINFO', 'GROUPS', key)} end
-        found[#found + 1] = {key, kind, value, redis.call('DUMP', key), redis.call('PTTL', key)}
+        local value = kind == 'stream' and redis.call('XINFO', 'STREAM', key, 'FULL', 'COUNT', 0)
+            or redis.call(command[1], key, unpack(command, 2))
+        local fields = {}
+        for at = 1, kind == 'hash' and ARGV[1] == '1' and #value or 0, 2 do
+            fields[#fields + 1] = {value[at], value[at + 1], redis.call('HPTTL', key, 'FIELDS', 1, value[at])[1]}
+        end
+        found[#found + 1] = {key, kind, value, redis.call('DUMP', key), redis.call('PTTL', key), fields}
     end
 end
 return found"""
@@ -43,10 +49,52 @@ _Place = tuple[int, bytes]  # the database and the key
 class _Key:
     place: _Place
     kind: str
-    value: str  # as JSON
+    value: str  # the columns of its row, as JSON
+    counters: str  # of a stream. Like sequences they are not judged, but snapshots may differ in them
     expires: bool
     dump: bytes = field(compare=False)
     ttl_ms: int = field(compare=False)
+    fields: list[Any] = field(
+        compare=False
+    )  # of a hash in which some expire: the name, the value, the time to live
+
+    @classmethod
+    def of(cls, database: int, reply: list[Any]) -> _Key:
+        name, kind, value, dump, ttl_ms, fields = reply
+        kind = kind.decode()
+        plain, counters = _stream(value) if kind == "stream" else (_plain(kind, value), "")
+        row = {kind: plain}
+        if expiring := [it for it, _, left_ms in fields if left_ms >= 0]:
+            row["expiring"] = _plain("set", expiring)
+        return cls(
+            (database, name),
+            kind,
+            json.dumps(row),
+            counters,
+            ttl_ms >= 0,
+            dump,
+            ttl_ms,
+            fields if expiring else [],
+        )
+
+    @property
+    def life_s(self) -> float:
+        """Return the time until the key or one of its fields expires."""
+        return min(
+            (it / 1000 for it in (self.ttl_ms, *(it[2] for it in self.fields)) if it >= 0), default=math.inf
+        )
+
+    def commands(self) -> Iterator[tuple[object, ...]]:
+        """Yield the commands that create this key. A dump has the deadlines of fields, not their times to live."""
+        name = self.place[1]
+        if not self.fields:
+            yield "RESTORE", name, 0, self.dump
+        for key, value, ttl_ms in self.fields:
+            yield "HSET", name, key, value
+            if ttl_ms >= 0:
+                yield "HPEXPIRE", name, max(ttl_ms, 1), "FIELDS", 1, key
+        if self.expires:
+            yield "PEXPIRE", name, max(self.ttl_ms, 1)
 
 
 class Keys:
@@ -57,27 +105,55 @@ class Keys:
         self._delta: Delta = {}
         self._databases, self._swaps = {0}, b""
         self._streams: set[_Place] = set()  # the server does not tell when a group of consumers changes
+        self._unreported: set[_Place] = set()  # other keys that have changed without notice
+        self._has_field_expiry = False
         self._deadlines: dict[_Place, float] = {}  # when each key that expires is to be renewed
         self._touched: set[_Place] = set()  # since the last reset
         self._first: dict[_Key, _Key] = {}  # with the time to live that a value had when it was first seen
         self.delta()
-        self._delta, self._touched = {}, set()
+        self._delta, self._touched, self._start = {}, set(), dict(self._now)
 
     def delta(self) -> Delta:
         self._retrying(self._refresh)
         return dict(self._delta)
 
-    def _refresh(self) -> None:
+    def verify(self) -> list[str]:
+        wrong: set[_Place] = set()
+
+        def compare() -> None:
+            self._refresh()
+            before = dict(self._now)
+            for database in self._databases:
+                self._load_all(database)
+            changed = (
+                {place for place, _ in before.items() ^ self._now.items()} - self._streams - self._unreported
+            )
+            if (reported := self._refresh()) is not None:
+                wrong.update(it for it in changed if it[1] not in reported)
+
+        self._retrying(compare)
+        self._unreported |= wrong
+        return sorted({*map(self._table, wrong)})
+
+    def _refresh(self) -> set[bytes] | None:
+        """Read the keys that have changed. Return those that the server has reported, or None if all were read."""
         names = self._changed_names()
         keyspace, statistics = self._ask(("INFO", "keyspace"), ("INFO", "commandstats"))
         self._databases |= {int(it) for it in re.findall(rb"db(\d+):", keyspace)}
         swaps, self._swaps = self._swaps, b"".join(re.findall(rb"cmdstat_swapdb:calls=\d+", statistics))
+        names = names if swaps == self._swaps else None
         for database in self._databases:
-            if names is None or swaps != self._swaps:
-                keys = {*self._ask(("SELECT", database), ("KEYS", "*"))[1]}
-                self._load(database, keys | {key for at, key in self._now if at == database})
+            if names is None:
+                self._load_all(database)
             else:
-                self._load(database, names | {key for at, key in self._streams if at == database})
+                self._load(
+                    database, names | {key for at, key in self._streams | self._unreported if at == database}
+                )
+        return names
+
+    def _load_all(self, database: int) -> None:
+        keys = {*self._ask(("SELECT", database), ("KEYS", "*"))[1]}
+        self._load(database, keys | {key for at, key in self._now if at == database})
 
     def _changed_names(self) -> set[bytes] | None:
         """Return the keys that have changed in any database, or None if all may have."""
@@ -94,6 +170,7 @@ class Keys:
             listener.read_response()
             listener.send_command("SUBSCRIBE", "__redis__:invalidate")
             listener.read_response()
+            self._has_field_expiry = any(self._ask(("COMMAND", "INFO", "HPTTL"))[0])
             return None
         listener, batches = self._connections[1], []
         for _ in range(2):  # the server sends names at the end of a turn of its loop, so after the first pong
@@ -105,26 +182,22 @@ class Keys:
     def _load(self, database: int, names: Collection[bytes]) -> None:
         keys = [*names]
         for batch in (keys[at : at + _BATCH] for at in range(0, len(keys), _BATCH)):
-            found = {
-                it[0]: it for it in self._ask(("SELECT", database), ("EVAL", _READ, len(batch), *batch))[1]
-            }
+            script = "EVAL", _READ, len(batch), *batch, int(self._has_field_expiry)
+            found = {it[0]: _Key.of(database, it) for it in self._ask(("SELECT", database), script)[1]}
             for place in ((database, key) for key in batch):
-                old = self._now.pop(place, None)
-                self._touched.add(place)
+                old, new = self._now.pop(place, None), found.get(place[1])
+                if not (old and new and old.dump == new.dump and new.life_s == math.inf):
+                    self._touched.add(place)
                 self._deadlines.pop(place, None)
                 self._streams.discard(place)
                 add(self._delta, [(("", old), -1)] if old else [])
-                if place[1] in found:
-                    _, kind, value, dump, ttl_ms = found[place[1]]
-                    kind = kind.decode()
-                    new = _Key(place, kind, json.dumps(_plain(kind, value)), ttl_ms >= 0, dump, ttl_ms)
-                    new = self._now[place] = self._first.setdefault(new, new) if new.expires else new
+                if new:
+                    if (left_s := new.life_s) < math.inf:
+                        new = self._first.setdefault(new, new)
+                        self._deadlines[place] = time.monotonic() + left_s - min(_RENEW_S, 0.9 * new.life_s)
+                    self._now[place] = new
                     add(self._delta, [(("", new), 1)])
-                    if new.expires:
-                        self._deadlines[place] = (
-                            time.monotonic() + ttl_ms / 1000 - min(_RENEW_S, 0.9 * new.ttl_ms / 1000)
-                        )
-                    if kind == "stream":
+                    if new.kind == "stream":
                         self._streams.add(place)
 
     def restore(self, wanted: Delta) -> None:
@@ -133,22 +206,16 @@ class Keys:
     def _restore(self, wanted: Delta) -> None:
         self._refresh()
         now, needed = time.monotonic(), minus(wanted, self._delta)
-        # A key whose value is right may still have got another time to live.
-        renewed = {
-            place for place, deadline in self._deadlines.items() if deadline < now or place in self._touched
+        places = {place for place, deadline in self._deadlines.items() if deadline < now}
+        places |= (self._touched & self._now.keys()) | {key.place for _, key in needed}
+        keys = {
+            key.place: key if count > 0 else None
+            for (_, key), count in sorted(wanted.items(), key=lambda it: it[1])
         }
-        keys: dict[_Place, _Key | None] = {it: self._now[it] for it in renewed}
-        for (_, key), count in sorted(needed.items(), key=lambda it: it[1]):
-            keys[key.place] = key if count > 0 else None
         commands: list[tuple[object, ...]] = []
-        for (database, name), key in keys.items():
-            commands.append(("SELECT", database))
-            if key:
-                commands.append(
-                    ("RESTORE", name, max(key.ttl_ms, 1) if key.expires else 0, key.dump, "REPLACE")
-                )
-            else:
-                commands.append(("DEL", name))
+        for place in places:
+            key = keys.get(place, self._start.get(place))
+            commands += [("SELECT", place[0]), ("DEL", place[1]), *(key.commands() if key else ())]
         if commands:
             for reply in self._ask(("MULTI",), *commands, ("EXEC",))[-1]:
                 if isinstance(reply, Exception):
@@ -160,14 +227,20 @@ class Keys:
         sides: dict[_Place, list[_Key | None]] = defaultdict(lambda: [None, None])
         for (_, key), count in delta.items():
             sides[key.place][count > 0] = key
-        for (database, raw), pair in sides.items():
-            name = _plain("", raw)
-            shape = re.sub(r"[^\W_]*\d[^\W_]*", "#", without_tokens(re.sub(r"[\w.+-]+@[\w.-]+", "*", name)))
-            table = f"{self._store.name}{f'/{database}' if database else ''}:{shape}"
+        for place, pair in sides.items():
+            name = _plain("", place[1])
             old, new = (
-                it and {"key": name, it.kind: json.loads(it.value), "expires": it.expires} for it in pair
+                {"key": name, **json.loads(it.value), "expires": it.expires} if it else None for it in pair
             )
-            yield Change(table, name, old or None, new or None, "redis", all(it.expires for it in pair if it))
+            if old != new:
+                yield Change(
+                    self._table(place), name, old, new, "redis", all(it.expires for it in pair if it)
+                )
+
+    def _table(self, place: _Place) -> str:
+        database, name = place[0], _plain("", place[1])
+        shape = re.sub(r"[^\W_]*\d[^\W_]*", "#", without_tokens(re.sub(r"[\w.+-]+@[\w.-]+", "*", name)))
+        return f"{self._store.name}{f'/{database}' if database else ''}:{shape}"
 
     def _ask(self, *commands: tuple[object, ...]) -> list[Any]:
         assert self._connections
@@ -175,20 +248,37 @@ class Keys:
         connection.send_packed_command(connection.pack_commands(commands))
         return [connection.read_response() for _ in commands]
 
-    def _retrying(self, work: Callable[[], None]) -> None:
+    def _retrying(self, work: Callable[[], object]) -> None:
         for is_last in (False, True):
             try:
-                return work()
+                work()
+                return
             except library("redis").RedisError as error:
                 self.close()
                 if is_last:
                     raise StoreError(str(error)) from None
-        return None
 
     def close(self) -> None:
         for connection in self._connections or ():
             connection.disconnect()
         self._connections = None
+
+
+def _stream(reply: list[Any]) -> tuple[dict[str, Any], str]:
+    """Convert the reply to XINFO STREAM FULL to a JSON value, and to the last id and the counts of deliveries."""
+    stream = _plain("hash", reply)
+    groups = [_plain("hash", it) for it in stream["groups"]]
+    return {
+        "entries": [{"id": at, "fields": _plain("hash", fields)} for at, fields in stream["entries"]],
+        "groups": {
+            it["name"]: {
+                "pending": it["pel-count"],
+                "at": it["last-delivered-id"],
+                "owners": [owner for _, owner, *_ in it["pending"]],
+            }
+            for it in groups
+        },
+    }, str((stream["last-generated-id"], [entry[3] for it in groups for entry in it["pending"]]))
 
 
 def _plain(kind: str, value: Any) -> Any:
@@ -198,14 +288,6 @@ def _plain(kind: str, value: Any) -> Any:
     """
     if isinstance(value, bytes):
         return value.decode(errors="backslashreplace")
-    if kind == "stream":
-        groups = [_plain("hash", it) for it in value[1]]
-        return {
-            "entries": [{"id": _plain("", at), "fields": _plain("hash", fields)} for at, fields in value[0]],
-            "groups": {
-                it["name"]: {"pending": it["pending"], "at": it["last-delivered-id"]} for it in groups
-            },
-        }
     if not isinstance(value, list):
         return value
     items = [_plain("", it) for it in value]

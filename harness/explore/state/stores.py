@@ -12,13 +12,25 @@ from pathlib import Path
 from typing import Self
 from urllib.parse import unquote
 
+from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import Stack
 from crosswind.clusters.user.backends.stack import StackCluster
+from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.state import mysql, postgres, redis
 from crosswind.harness.explore.state.files import Calls, Folder
-from crosswind.harness.explore.state.tracker import Delta, Remarks, State, Store, StoreError, Tracker, minus
+from crosswind.harness.explore.state.tracker import (
+    Delta,
+    Incremental,
+    Ordered,
+    Remarks,
+    State,
+    Store,
+    StoreError,
+    Tracker,
+    minus,
+)
 from crosswind.harness.scripted import App
-from crosswind.system.description import Description
+from crosswind.system.description import Description, lacks
 from crosswind.system.servers import External, Kafka, Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis, Stub
 
 _SESSION_ID = re.compile(r"[\w-]{16,}")
@@ -33,6 +45,25 @@ class Snapshot:
 
     deltas: tuple[Delta, ...] = field(repr=False)
     state: State = ()
+
+    def without(self, before: Snapshot, after: Snapshot) -> Snapshot:
+        """Return these contents without the changes between two snapshots, whose rows have not changed since."""
+        parts = zip(self.deltas, before.deltas, after.deltas, strict=True)
+        return Snapshot(tuple(minus(now, minus(new, old)) for now, old, new in parts))
+
+
+def expect_drivers(system: object) -> None:
+    """Raise PlanError if a store of this system needs a driver that is not installed."""
+    if not lacks("pymysql"):
+        return
+    described = Description.of(system).instantiated()
+    if described.way == "compose":
+        services = holders.stack_of(described).services.values()
+        names = [it.name for it in services if it.count and it.login and it.login.protocol == "mysql"]
+    else:
+        names = [name for name, part in described.parts.items() if isinstance(part.source, MySQL)]
+    if names:
+        raise PlanError(f"{names[0]}: {mysql.NO_DRIVER}")
 
 
 def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
@@ -99,6 +130,7 @@ class Stores:
         self._ids: dict[str, set[str]] = defaultdict(set)
         self.gaps, self.notes = self._remarks.gaps, self._remarks.notes
         self.start = self._origin = Snapshot(())
+        self._last_read: tuple[object, State] = None, ()
 
     def __enter__(self) -> Self:
         try:
@@ -129,7 +161,10 @@ class Stores:
 
     def read(self, since: Snapshot | None = None) -> State:
         """Return the changes committed after the snapshot `since`, or by default after the last reset."""
-        return self._state(self._deltas(), since or self._origin)
+        deltas, since = self._deltas(), since or self._origin
+        if self._last_read[0] != (deltas, since.deltas):
+            self._last_read = (deltas, since.deltas), self._state(deltas, since)
+        return self._last_read[1]
 
     def snapshot(self) -> Snapshot:
         deltas = self._deltas()
@@ -141,6 +176,33 @@ class Stores:
         for (name, tracker), wanted in zip(self._trackers, self._origin.deltas, strict=True):
             with _named(name):
                 tracker.restore(wanted)
+
+    def verify(self, *, will_repeat: bool = False) -> list[str]:
+        """Check the reads and resets so far against the servers, and return the tables that have changed unseen.
+
+        Later reads and resets of these tables are right.
+
+        will_repeat: whether the caller discards all runs since the last check. Otherwise each table is a gap
+        """
+        tables = []
+        for name, tracker in self._trackers:
+            if isinstance(tracker, Incremental):
+                with _named(name):
+                    tables += tracker.verify()
+        for table in tables:
+            self._remarks.slower(table, "has changes that its server does not report")
+            if not will_repeat:
+                self._remarks.gap(f"`{table}` changed unseen, so some trials neither judged nor reset it")
+        return tables
+
+    def keep_order(self, tables: Collection[str]) -> bool:
+        """Restore the order of these tables' rows in later resets, at any cost. Return whether it had been lost."""
+        lost = [
+            table for _, it in self._trackers if isinstance(it, Ordered) for table in it.keep_order(tables)
+        ]
+        for table in lost:
+            self._remarks.slower(table, "must keep the order of its rows")
+        return bool(lost)
 
     def expire(self, tables: Collection[str]) -> None:
         """Simulate expiry in `tables`: delete the keys that have a time to live and were added since the last reset."""

@@ -7,11 +7,12 @@ depend on primary keys or on the order of the changes.
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal, Protocol
+from typing import Any, Literal, Protocol, runtime_checkable
 
 Kind = Literal["postgres", "mysql", "redis", "stub"]
 Row = Mapping[str, Any]
@@ -21,6 +22,9 @@ Delta = dict[tuple[str, Any], int]
 ANSWER_S = 120.0
 # How long a reset waits for an open transaction before it ends that transaction's connection.
 PATIENCE_S = 2.0
+# A query without ORDER BY sees the order in which rows are stored. To restore that order, a reset rewrites the table.
+# Up to this many rows, that is cheap enough to be done in any case.
+SMALL_TABLE = 1000
 
 
 class StoreError(Exception):
@@ -82,6 +86,9 @@ class Remarks:
         self.gap(text)
         return text
 
+    def slower(self, table: str, reason: str) -> None:
+        self.note(f"`{table}` {reason}, so it is reset from a snapshot, which is slower")
+
     def ended(self, store: Store) -> None:
         self.note(f"{store.name}: a transaction stayed open and blocked a reset, so its connection was ended")
 
@@ -97,6 +104,27 @@ class Tracker(Protocol):
         """Convert a delta into changes of rows."""
 
     def close(self) -> None: ...
+
+
+@runtime_checkable
+class Incremental(Protocol):
+    """A tracker that reads only what its server reports as changed, and so could miss a change."""
+
+    def verify(self) -> list[str]:
+        """Return the tables whose contents are not what the delta says. Read these whole from now on."""
+
+
+@runtime_checkable
+class Ordered(Protocol):
+    def keep_order(self, tables: Collection[str]) -> list[str]:
+        """Return those of the tables whose rows a reset has left out of order. Restore their order from now on."""
+
+
+def readable(value: bytes) -> str:
+    """Return the text in a binary column, or hexadecimal digits if it holds no text."""
+    text = value.decode(errors="surrogateescape")
+    is_text = re.sub(r"[\t\r\n]", "", text).isprintable() and not text.startswith("\\x")
+    return text if is_text else f"\\x{value.hex()}"
 
 
 def add(delta: Delta, rows: Iterable[tuple[tuple[str, Any], int]], sign: int = 1) -> Delta:

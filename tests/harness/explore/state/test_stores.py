@@ -118,7 +118,7 @@ class Pg(Sql):
         ]
 
     def dump(self):
-        tables = ["parent", "child", "leaf", "bag", "low", '"Odd one".high', "quick"]
+        tables = ["parent", "child", "leaf", "bag", '"Odd one"."a\'b"', "quick"]
         return Counter(
             (it.replace('"', ""), row) for it in tables for (row,) in self.run(f"select x::text from {it} x")
         )
