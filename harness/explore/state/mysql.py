@@ -54,7 +54,7 @@ _BINARY = ("binary", "blob", "bit", "geom", "point", "linestring", "polygon", "v
 # These have the same short text in each session, so that a trigger can name a row by them.
 _LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
 _NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
-_LOCKED, _LOST, _DENIED = (1205, 1213), (2006, 2013), (1044, 1142, 1227, 1419)
+_LOCKED, _LOST, _DENIED = (1205, 1213, 3572), (2006, 2013), (1044, 1142, 1227, 1419)
 _STALE = (1054, 1146, 1412)  # a column or a table has just changed
 # More changed rows than this are found faster by checksums than by their keys.
 _BATCH = 500
@@ -140,6 +140,12 @@ class _Table:
     @property
     def bucket_sql(self) -> str:
         return f"crc32({self.place_sql}) % {1 + self.size // _BUCKET_ROWS}"
+
+    def around(self, rows: Collection[_Row]) -> str:
+        """Return a condition for all that a reset of these rows may write."""
+        return (
+            self.where({*map(self.place, rows)}) if 0 < len(rows) <= _BATCH and not self.is_heap else "true"
+        )
 
     def where(self, places: Collection[_Row]) -> str:
         """Return a condition for the rows at these places. Its first parts can use an index, and its last is exact."""
@@ -420,16 +426,7 @@ class Server:
             not it.startswith("crosswind_") for _, it, _ in self._triggers
         )
         with self._without_triggers(self._needed(wanted, self.delta()) if has_triggers else ()):
-            suspects = self._begin()
-            # These locks wait for transactions that have written, which would otherwise commit after the reset.
-            self._select(
-                {name: f"count(*) from {it.log or name} for update" for name, it in self._tables.items()}
-            )
-            self._refresh(suspects)
-            needed, deltas = self._needed(wanted, self._delta()), by_table(wanted)
-            if lost := self._altered or needed.keys() - self._tables.keys():
-                self._disconnect()
-                raise StoreError(self._remarks.altered(self._known[min(lost)].label))
+            needed, deltas = self._lock(wanted), by_table(wanted)
             whole = {name for name, rows in needed.items() if self._write(name, rows, deltas[name])}
             if needed:
                 self._refresh(whole, is_reset=True)
@@ -438,6 +435,37 @@ class Server:
             self._unsorted -= whole
             for table in used:
                 table.entries = 0, 0
+
+    def _lock(self, wanted: Delta) -> dict[str, dict[_Row, int]]:
+        """Begin a transaction that locks the logs and the rows to reset, and return what `_needed` does.
+
+        The logs are free once all transactions that have written have ended, so none can commit after the reset.
+        At first we poll for the locks: to wait could close a deadlock, and the server may abort the application's side.
+        """
+        suspects, until_s = self._begin(), time.monotonic() + PATIENCE_S / 4
+
+        def is_locked(parts: Iterable[str]) -> bool:
+            nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < until_s else ""
+            try:
+                self._select({it: f"count(*) from {it} for update {nowait}" for it in parts})
+            except self._driver.MySQLError as error:
+                if not nowait or error.args[0] not in _LOCKED:
+                    raise
+                self._sql("rollback; do sleep(0.002); start transaction")
+                return False
+            return True
+
+        while True:
+            if is_locked(it.log or name for name, it in self._tables.items()):
+                self._refresh(suspects)
+                needed = self._needed(wanted, self._delta())
+                if lost := self._altered or needed.keys() - self._tables.keys():
+                    self._disconnect()
+                    raise StoreError(self._remarks.altered(self._known[min(lost)].label))
+                if is_locked(
+                    f"{name} where {self._tables[name].around(rows)}" for name, rows in needed.items()
+                ):
+                    return needed
 
     def _needed(self, wanted: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:
         """Return the rows to add and remove, for each table that a reset must write."""
