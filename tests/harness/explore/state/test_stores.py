@@ -218,7 +218,7 @@ class Cache:
 
 
 @pytest.mark.parametrize("kind", [Pg, My, Cache])
-def test_random_changes_are_read_and_any_snapshot_comes_back(app, kind, seed=1, rounds=40):
+def test_random_changes_are_read_and_any_snapshot_comes_back(app, kind, seed=1, rounds=90):
     draw = random.Random(seed)
     with closing(kind(app)) as db:
         db.create()
