@@ -2,7 +2,8 @@
 
     python benchmarks/explore.py
 
-A trial runs the scenario twice. The cost is the pause after each of these runs. Exits with 1 above the target.
+A trial runs the scenario twice. The cost is the pause after each of these runs.
+It also times a search in which every trial fails in one way, beside its correct twin. Exits with 1 above a target.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from redis.retry import Retry
 import crosswind
 from crosswind.harness.scripted import App
 
-TARGET_S = 0.2
+TARGET_S, TARGET_RATIO = 0.2, 1.5
 WRITES = 30
 
 
@@ -49,6 +50,26 @@ def costs_s(fault: str) -> list[float]:
     return [later[0] - earlier[1] for earlier, later in itertools.pairwise(in_trials)]
 
 
+def search_s(*, has_bug: bool) -> float:
+    """Return the time of a whole search. With the bug, each retry counts twice."""
+
+    def write(app: App, key: str) -> None:
+        keys = [f"{key}-{n}" for n in range(WRITES)]
+        with redis.Redis(app.address("db").host, retry=Retry(NoBackoff(), 3)) as db:
+            for it in keys:
+                (db.incr if has_bug else db.set)(it, 1)
+            assert db.mget(keys) == [b"1"] * WRITES
+
+    began_s, failures = time.monotonic(), 0
+    with contextlib.redirect_stdout(io.StringIO()):
+        try:
+            crosswind.explore(Store, write, "lose-reply", repeats=WRITES)
+        except crosswind.ExplorationFailed as error:
+            failures = len(error.result.failures)
+    assert failures == (WRITES if has_bug else 0)
+    return time.monotonic() - began_s
+
+
 def main() -> int:
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}; target: under {TARGET_S} s")
     medians = []
@@ -57,7 +78,11 @@ def main() -> int:
             costs = costs_s(fault)
             medians.append(statistics.median(costs))
             print(f"{fault:12} {len(costs)} runs: median {medians[-1]:.3f} s, most {max(costs):.3f} s")
-    return int(max(medians) >= TARGET_S)
+        broken_s, twin_s = search_s(has_bug=True), search_s(has_bug=False)
+    print(
+        f"{WRITES} equal failures: {broken_s:.1f} s; their twin: {twin_s:.1f} s; ratio {broken_s / twin_s:.2f}"
+    )
+    return int(max(medians) >= TARGET_S or broken_s > TARGET_RATIO * twin_s)
 
 
 if __name__ == "__main__":

@@ -137,7 +137,7 @@ def explore(
     depth:      2 adds a second fault at each exchange of the recovery from the first, for at most budget_s
     budget_s:   how long to try second faults, by default 300 s; or orders, by default 60 s
     switches:   how often an order of "race" may stop an actor that could go on
-    late_s:     how long late-reply waits for the caller to give up; at most half of timeout_s
+    late_s:     how long late-reply waits for the caller to give up; by default 15 s, and at most half of timeout_s
     recover_s:  how long a regular exchange may stay away after a fault, by default 10 s;
                 with `judge`, how long the scenario may keep failing, by default 5 s
     crash_states: how many states of one power failure to try; by default 200, or 30 for servers

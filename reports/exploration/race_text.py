@@ -43,6 +43,8 @@ def _survival(result: Exploration) -> str:
     orders, faults = result.account.count(ORDERS), result.account.count(FAULTS)
     if result.is_replay and (result.overlapped or faults.tried):
         return "the scenario survived one order, and no other was tried"
+    if result.stopped and not result.overlapped:
+        return f"nothing was shown: {result.stopped} before the actors overlapped ({orders} tried)"
     if not result.overlapped:
         return f"nothing was shown: the actors did not overlap in any order ({orders.tried:,} tried)"
     within = f" and {faults} within them" * bool(faults.known)

@@ -373,11 +373,9 @@ class Exploration:
         if self.switches is not None:
             if self.is_replay and self.account.count(FAULTS).tried:
                 return self.account.validity(FAULTS, allow_gaps=self.allow_gaps)
-            return (
-                self.account.validity(ORDERS, allow_gaps=self.allow_gaps)
-                if self.overlapped
-                else Validity.VACUOUS
-            )
+            if self.overlapped:
+                return self.account.validity(ORDERS, allow_gaps=self.allow_gaps)
+            return Validity.UNKNOWN if self.stopped else Validity.VACUOUS
         # One pair that CROSSWIND_TRIAL names has no trial of its first fault alone.
         unit = next((it for it in (PAIRS, AT_TIMERS) if self.account.count(it).tried), FAULTS)
         return self.account.validity(unit, allow_gaps=self.allow_gaps)

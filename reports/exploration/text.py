@@ -199,7 +199,7 @@ def summary(result: Exploration) -> str:
         lines += ["", "Repeat one trial:", f"    {command(result, failed[0])}"]
         if not result.on_disk:
             lines += ["As a scripted test:", textwrap.indent(scripted_test(result, failed[0]), "    ")]
-    elif result.finished and result.validity is Validity.UNKNOWN:
+    elif result.finished and result.validity is Validity.UNKNOWN and result.blind_spots:
         if links := result.blocking_links:
             lines.append(
                 f"To accept the gaps of single links, pass allow_gaps={json.dumps(result.allowed_links + links)}."

@@ -67,7 +67,7 @@ def in_rounds(
     """
     kinds, rounds, begun = _kinds(seen, timers), list[tuple[int, Point]](), set[object]()
     # A reply is numbered among those with its outcome, so its number need not be that of its request.
-    replied = {(it.link, it.request) for it in points if it.message[0] == "reply" and it.fault not in _SLOW}
+    replied = {(it.link, it.request) for it in points if it.message[0] == "reply"}
     for point in likely_first(points, seen, timers):
         side, label = point.message
         kind = kinds.get((point.source, point.target, side, label), _Kind.WRITE)

@@ -20,6 +20,7 @@ from crosswind.harness.explore.running.standby import Standby
 from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.result import RECOVER_S, Message, Outcome, Point, Trial
 
 # A system has recovered when it has sent nothing new for this long.
@@ -73,6 +74,8 @@ class Runner:
         self.regular: set[Call] = set()
         # {a regular call that has stopped after a fault: whether a fresh cluster keeps making it}
         self._lasts: dict[Call, bool] = {}
+        # {the symptom of a confirmed failure: whether a cluster may still work after it}
+        self._is_survived: dict[object, bool] = {}
 
     def start(self) -> Trial:
         """Start a fresh cluster and return its first run, which opens connections and loads scripts."""
@@ -187,6 +190,15 @@ class Runner:
         expected = {it for it in self.regular if self._lasts.get(it, True)}
         trial = self.trial(plan.point, run_again=True, expected=expected)
         made = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
+        if trial.outcome is Outcome.FAIL and self.cluster.is_running:
+            with contextlib.suppress(Crashed):  # the next run reports that
+                self._calm()
+            is_sound = not self.failure_after(Trial(None), expected, self.recover_s)
+            self._is_survived |= dict.fromkeys(symptoms_of(trial), is_sound)
+        elif trial.outcome is Outcome.FAIL and plan.repeats:
+            self._is_survived = (
+                dict.fromkeys(symptoms_of(trial), not trial.broke_next_run) | self._is_survived
+            )
         if doubted := {*trial.vanished} - self._lasts.keys():
             lasting = self.lasting(doubted)
             self._lasts |= {it: it in lasting for it in doubted}
@@ -378,9 +390,14 @@ class Runner:
             trial.messages = [*self.cluster.traffic.messages]
             trial.notes += {it.problem: None for it in trial.messages if it.protocol == "tls" and it.problem}
             trial.logs = self.cluster.logs(app.names)
-        if trial.outcome is Outcome.FAIL:
+        if trial.outcome is Outcome.FAIL and not self._may_go_on_after(trial):
             with contextlib.suppress(Crashed):  # the trial has failed already
                 self.cluster.end()
+
+    def _may_go_on_after(self, trial: Trial) -> bool:
+        """Tell whether a failure repeats a confirmed one. A run without a fault then decides about the cluster."""
+        is_silent = trial.point and any(it.fault in ("hang", "late-reply") for it in trial.point.faults)
+        return not is_silent and any(map(self._is_survived.get, symptoms_of(trial)))
 
 
 def later_runs(seconds: float, at_least: int = LATER_RUNS) -> Iterator[int]:

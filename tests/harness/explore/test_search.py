@@ -118,6 +118,23 @@ def test_fail_fast_ends_at_the_first_failure_and_tries_the_write_first(monkeypat
 
 
 @real
+def test_a_failure_is_confirmed_once_and_another_one_too():
+    retries, clusters = Counter(), set()
+
+    def scenario(app, key):
+        clusters.add(app.directory)
+        for command in ("INCR", "DECR", "PERSIST", "DEL"):
+            retries[command] += (was_retried := bool(retried(app, command, key)))
+            if was_retried:
+                raise AssertionError("gone" if command == "DEL" else "twice")
+
+    result = explored(Store, scenario, "lose-request")
+    assert sorted(retries.values()) == [1, 1, 2, 2] and retries["DEL"] == 2 and len(clusters) <= 5
+    assert len(result.failures) == 4 and [it.is_repeat for it in result.failed] == [False, False, True, True]
+    assert text.summary(result).count("unconfirmed") == 2
+
+
+@real
 def test_the_time_limit_ends_a_trial_that_hangs():
     def scenario(app, key):
         retried(app, "SET", key, 1)
