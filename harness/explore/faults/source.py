@@ -173,7 +173,7 @@ class FaultSource:
         return confirm(failed, lambda: self._run(again), self._runner.fresh, self._result)
 
     def _run(self, plan: Plan) -> Attempt:
-        self._progress.doing(f"repeating {plan.name}" if plan.repeats else plan.name)
+        self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
         return attempt(self._runner, plan)
 
     def symptoms(self, trial: Trial) -> set[object]:

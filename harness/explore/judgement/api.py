@@ -12,8 +12,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
-
 from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike
 from crosswind.harness.defaults import seed_of_test
@@ -22,6 +20,7 @@ from crosswind.harness.explore.faults.points import ALL, Selection, fault_names
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.rig import Rig
+from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
 from crosswind.harness.explore.races.scenario import single_trial
 from crosswind.harness.explore.running.survey import note_strangers
@@ -39,6 +38,7 @@ from crosswind.harness.explore.search.loop import Search
 from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.harness.explore.state import StoreError, Stores
+from crosswind.harness.explore.state.stores import expect_drivers
 from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt
 from crosswind.reports.account import Account, Effect
@@ -51,6 +51,8 @@ from crosswind.reports.exploration.result import (
 from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
 
+# How long after the time limit a trial may take to end, and a finding to be confirmed.
+_GRACE_S = 3.0
 _REMEDY = 'add a store or a "stub" to the roles, and give the caller its address'
 Recorder = Callable[[App, Stores, Account], Sequence[Case]]
 
@@ -97,9 +99,10 @@ def search_cases(
     command: returns the shell command that explores one case again
     names_flags: whether the summary after Ctrl-C names flags instead of arguments
     """
-    trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s)
+    trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s, _GRACE_S)
     described, allowed_links = local_system(system), links_of(options.allow_gaps)
     _check(rules, described)
+    expect_drivers(described)
     rules = replace(
         rules, timeout_s=options.timeout_s or rules.timeout_s, quiet_s=rules.quiet_s or options.watch_s
     )
@@ -196,6 +199,7 @@ def _search(shared: Shared, cases: Sequence[Case] | Recorder, sizes: Sequence[in
         try:
             Search(sources, result.seed, shared.progress, jobs).run()
         finally:
+            shared.progress.limits.lift()
             _note_first_round(result, sources, start_s)
             for source in sources:
                 source.close()
@@ -233,6 +237,11 @@ def _note_first_round(result: Judgement, sources: Sequence[CaseSource], start_s:
 
 def _note_stores(rig: Rig, result: Judgement) -> None:
     bench = rig.bench
+    if rig.cluster.is_running and rig.has_unverified_trials:
+        try:
+            rig.verify()
+        except StoreError as error:
+            rig.gaps.append(f"the last resets could not be checked: {error}")
     for gap in [*rig.gaps, *bench.stores.gaps]:
         result.account.leave_out(BLIND_SPOTS, gap, gap, Effect.UNKNOWN)
     result.note(*bench.stores.notes)

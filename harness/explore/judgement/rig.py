@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged, Runs
 from crosswind.harness.explore.running.cluster import Cluster
@@ -30,7 +30,7 @@ class Rig:
         late_s = min(options.late_s or rules.timeout_s, 0.6 * rules.timeout_s)
         self.cluster, self.rules, self.options = Cluster(new_app, late_s), rules, options
         self.patience_s = (options.watch_s or WATCH_S) + PATIENCE_S
-        self.keeps_cluster = False
+        self.keeps_cluster = self.has_unverified_trials = False
         self.confirmed: set[str] = set()
         self.controlled: set[str] = set()
         self.patient: set[str] = set()
@@ -61,10 +61,28 @@ class Rig:
         if case.title not in self._expected:
             self.cluster.look_for_strangers(closely=True)
             try:
-                self._expected[case.title] = self._learn(case.locate(self.bench) if case.locate else case)
+                self._expected[case.title] = self._learn(case)
             finally:
                 self.cluster.look_for_strangers(closely=False)
         return self._expected[case.title]
 
     def _learn(self, case: Case) -> Expected:
-        return Expected(self.bench, case, self._runs)
+        """Make the runs without faults, and again if checksums show that a reset has missed a change."""
+        stores = self.bench.stores
+        if self.has_unverified_trials:
+            self.verify()
+        while True:
+            try:
+                expected = Expected(self.bench, case.locate(self.bench) if case.locate else case, self._runs)
+            except (NotJudged, LeftOut):
+                if not stores.verify(will_repeat=True):
+                    raise
+            else:
+                if not stores.verify(will_repeat=True):
+                    return expected
+            self._runs.clear()
+
+    def verify(self) -> None:
+        """Check the resets of the trials so far by checksums. A change that they have missed becomes a gap."""
+        self.has_unverified_trials = False
+        self.bench.stores.verify()

@@ -98,7 +98,7 @@ class CaseRunner:
         """
         expected, trial, began_s = self.expected, Trial(point), time.monotonic()
         restarts, is_gone = len(self.cluster.app.restarts), False
-        self._faulted = []
+        self._faulted, self.rig.has_unverified_trials = [], True
         try:
             trial.finding = run(trial)
         except Crashed as error:

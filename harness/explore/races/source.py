@@ -194,7 +194,7 @@ class RaceSource:
         return made
 
     def _run(self, plan: Plan) -> Attempt:
-        self._progress.doing(plan.name)
+        self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
         made = attempt(self._runner, plan)
         self._spent_s += made.seconds
         describe_order(made.trial, made.trace)

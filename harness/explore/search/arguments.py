@@ -15,9 +15,9 @@ from crosswind.harness.scripted.clusters import system_of
 from crosswind.system.description import Description
 
 
-def limits_of(fail_fast: bool | None, time_limit_s: float | None) -> Limits:
+def limits_of(fail_fast: bool | None, time_limit_s: float | None, grace_s: float = 0.0) -> Limits:
     """Return the limits of a search. By default it ends at its first failure if pytest does."""
-    return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s)
+    return Limits(bool(SESSION.get("fail_fast") if fail_fast is None else fail_fast), time_limit_s, grace_s)
 
 
 def check_times(**times: float | None) -> None:

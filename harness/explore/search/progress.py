@@ -32,7 +32,7 @@ class Progress:
         self, result: Exploration, limits: Limits | None = None, *, lists_trials: bool = True
     ) -> None:
         self.total, self.case = 0, ""
-        self._result, self._limits, self._lists_trials = result, limits or Limits(False, None), lists_trials
+        self._result, self.limits, self._lists_trials = result, limits or Limits(False, None), lists_trials
         self._line = StatusLine(sys.stdout, is_on=not lists_trials and sys.stdout.isatty())
         self._doing, self._began_s, self._closed = "starting", time.monotonic(), threading.Event()
         self._terminal: TextIO | None = None
@@ -58,9 +58,12 @@ class Progress:
         self._printed_s = time.monotonic()
         print(f"{visible(line)}\n", end="", flush=True)
 
-    def doing(self, what: str) -> None:
+    def doing(self, what: str, *, is_repetition: bool = False) -> None:
         """Show the work that is about to begin. Raises Stopped instead if the search has reached a limit."""
-        self._limits.check(self._result)
+        if is_repetition:
+            what = f"repeating {what}"
+        if not (is_repetition and self.limits.grace_s):
+            self.limits.check(self._result)
         self._doing = f"{self.case}: {what}" if self.case else what
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
         status = f"{counts if self.total else ''}{visible(self._doing)}"

@@ -21,9 +21,13 @@ class Stopped(KeyboardInterrupt):
 
 
 class Limits:
-    """The conditions that stop a search early. The time limit starts when this object is created."""
+    """The conditions that stop a search early. The time limit starts when this object is created.
 
-    def __init__(self, fail_fast: bool, time_limit_s: float | None) -> None:
+    grace_s: how long after the time limit the work under way is interrupted
+    """
+
+    def __init__(self, fail_fast: bool, time_limit_s: float | None, grace_s: float = 0.0) -> None:
+        self.grace_s = grace_s
         self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
         self._until_s = time.monotonic() + (time_limit_s or math.inf)
 
@@ -34,8 +38,12 @@ class Limits:
         if time.monotonic() >= self._until_s:
             raise self._time_is_up()
 
-    def _time_is_up(self) -> Stopped:
+    def lift(self) -> None:
+        """Interrupt nothing any more, since the search is over."""
         self._until_s = -math.inf
+
+    def _time_is_up(self) -> Stopped:
+        self.lift()
         return Stopped(f"time_limit_s={self._time_limit_s:g} was used up")
 
     @contextlib.contextmanager
@@ -51,7 +59,7 @@ class Limits:
                 raise self._time_is_up()
 
         before = signal.signal(signal.SIGUSR1, interrupt)
-        left_s = min(self._until_s - time.monotonic(), threading.TIMEOUT_MAX)
+        left_s = min(self._until_s + self.grace_s - time.monotonic(), threading.TIMEOUT_MAX)
         timer = threading.Timer(left_s, signal.pthread_kill, (threading.get_ident(), signal.SIGUSR1))
         try:
             timer.start()
