@@ -63,6 +63,7 @@ LAYERS = {
         "machine": (),
         "logs": (),
         "proxies": ("machine",),
+        "confinement": ("machine", "proxies"),
         "netns": ("machine",),
         "disks": ("machine",),
         "process": ("machine", "proxies", "netns", "disks"),

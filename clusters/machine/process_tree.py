@@ -85,6 +85,11 @@ def process_state(pid: int) -> str:
     return busiest(fields[0].decode().upper().replace("X", "Z") for fields in threads if fields)
 
 
+def is_traced(pid: int) -> bool:
+    """Tell whether a process has a tracer, for which it stops briefly at each signal."""
+    return _read(f"/proc/{pid}/status").partition(b"\nTracerPid:\t")[2][:1] not in (b"", b"0")
+
+
 def command_line(pid: int) -> bytes:
     """Return the arguments of a process, or b"" if it is ending or there is none."""
     return _read(f"/proc/{pid}/cmdline")

@@ -20,6 +20,7 @@ from crosswind.clusters.machine.process_tree import (
     SIGNAL_OBEYED_S,
     Tree,
     busiest,
+    is_traced,
     process_state,
     send,
     stopping,
@@ -207,4 +208,5 @@ async def _until_gone(child: Child, timeout_s: float = SIGNAL_OBEYED_S) -> Facts
 
 
 def _states(child: Child) -> list[str]:
-    return [state for pid in child.tree() if (state := process_state(pid)) not in ENDED]
+    states = {pid: state for pid in child.tree() if (state := process_state(pid)) not in ENDED}
+    return ["S" if it == "T" and not child.paused and is_traced(pid) else it for pid, it in states.items()]

@@ -6,10 +6,13 @@ import argparse
 import asyncio
 import shutil
 import subprocess
+import sys
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from crosswind.clusters.confinement.client import Sandbox
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.disks.disk import Disk
 from crosswind.clusters.errors import ClusterError
@@ -47,11 +50,27 @@ def _docker() -> None:
         raise ClusterError("`docker compose` does not run; install Docker's command and its Compose plugin")
 
 
-# {name: (what needs it, a function that raises ClusterError with the remedy)}
-CHECKS: dict[str, tuple[str, Callable[[], None]]] = {
+def _confinement() -> str:
+    if sys.platform != "linux":
+        raise ClusterError("commands can reach any server, and change your files; use Linux")
+    with TemporaryDirectory() as directory, closing(Sandbox([Path(directory)])) as sandbox:
+        if phrases := sandbox.unprotected():
+            raise ClusterError(
+                f"{', and '.join(phrases)}; use Linux 5.13 or later, with seccomp and Landlock"
+            )
+        return (
+            "by seccomp, Landlock and a copy of the project"
+            if sandbox.view.is_copy
+            else "by seccomp and an overlay"
+        )
+
+
+# {name: (what needs it, a function that raises ClusterError with the remedy, and may return how it works)}
+CHECKS: dict[str, tuple[str, Callable[[], str | None]]] = {
     "namespaces": ('network = "hosts"', _namespaces),
     "FUSE": ("the faults power-off, crash-point, disk and bit-rot", _fuse),
     "clocks": ("the fault clock", wall_clocks.check),
+    "confinement": ("keeping an app.toml from your servers and files", _confinement),
     "Docker": ("Compose files and --cluster=docker", _docker),
     "limits": ("the open files and memory of any cluster", check_limits),
 }
@@ -86,8 +105,7 @@ def run(options: argparse.Namespace) -> int:
     for word in required or names:
         purpose, check = CHECKS[names[word]]
         try:
-            check()
-            answer = f"yes  for {purpose}"
+            answer = ", ".join(filter(None, (f"yes  for {purpose}", check())))
         except (ClusterError, OSError) as error:
             lacks, answer = True, f"no   for {purpose}: {error}"
         print(f"{names[word]:<11} {answer}", flush=True)

@@ -21,8 +21,8 @@ _NETLINK_SOCK_DIAG, _TCPDIAG_GETSOCK, _SOCK_DIAG_BY_FAMILY = 4, 18, 20
 _REQUEST, _DUMP = 1, 0x300
 _ERROR, _DONE = 2, 3
 _HEADER = struct.Struct("=IHHII")
-_SHOW_NAME_PEER_ICONS = 0x1 | 0x4 | 0x8
-_NAME, _PEER, _ICONS = 0, 2, 3
+_SHOW_NAME_FILE_PEER_ICONS = 0x1 | 0x2 | 0x4 | 0x8
+_NAME, _FILE, _PEER, _ICONS = 0, 1, 2, 3
 _NOWHERE = ("0.0.0.0", 0)
 
 
@@ -38,12 +38,15 @@ class Unix(NamedTuple):
     """A named Unix socket. An abstract name begins with @. An accepted socket has the same name as its listener.
 
     callers: the inode of the connected peer, or the inodes of the peers that are waiting to be accepted
+    file:    the lower 32 bits of the inode of its file, or 0
     """
 
     inode: int
     name: str
     datagrams: bool
     callers: tuple[int, ...]
+    file: int = 0
+    listens: bool = False
 
 
 def inode_of(local: Address, remote: Address) -> int:
@@ -72,9 +75,9 @@ def udp() -> Iterator[Inet]:
 
 def unix() -> Iterator[Unix]:
     """Yield the Unix sockets that have a name."""
-    request = struct.pack("=BxxxIIIII", socket.AF_UNIX, ANY, 0, _SHOW_NAME_PEER_ICONS, ANY, ANY)
+    request = struct.pack("=BxxxIIIII", socket.AF_UNIX, ANY, 0, _SHOW_NAME_FILE_PEER_ICONS, ANY, ANY)
     for answer in _ask(_SOCK_DIAG_BY_FAMILY, _DUMP, request):
-        kind, inode = struct.unpack_from("=xBxxI", answer)
+        kind, state, inode = struct.unpack_from("=xBBxI", answer)
         attributes, at = {}, 16
         while at < len(answer):
             size, key = struct.unpack_from("=HH", answer, at)
@@ -83,7 +86,8 @@ def unix() -> Iterator[Unix]:
         if name := attributes.get(_NAME):
             callers = memoryview(attributes.get(_PEER, b"") + attributes.get(_ICONS, b"")).cast("I")
             text = name.rstrip(b"\0").replace(b"\0", b"@").decode(errors="replace")
-            yield Unix(inode, text, kind == socket.SOCK_DGRAM, tuple(callers))
+            (file,) = struct.unpack_from("=I", attributes.get(_FILE, bytes(4)))
+            yield Unix(inode, text, kind == socket.SOCK_DGRAM, tuple(callers), file, 1 << state == LISTENING)
 
 
 def _ends(local: Address, remote: Address) -> bytes:

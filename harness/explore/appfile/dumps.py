@@ -9,7 +9,7 @@ from pathlib import Path
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.harness.explore.appfile.file import StoreRole
-from crosswind.harness.explore.appfile.guard import UNSET
+from crosswind.harness.explore.appfile.urls import UNSET
 from crosswind.system.interface import Node
 from crosswind.system.servers import MySQL, Postgres, Redis, Stub
 

@@ -79,6 +79,8 @@ class AppFile:
     allow_gaps: bool | str | Sequence[str]
     compose: Composed | None = None
     kept_ports: Collection[int] = ()
+    may_reach: Sequence[str] = ()
+    may_write: Sequence[str] = ()
 
     @property
     def here(self) -> Path:
@@ -117,6 +119,10 @@ def _is_texts(value: object) -> bool:
     return all(map(_is_text, _listed(value)))
 
 
+def _is_servers(value: object) -> bool:
+    return _is_texts(value) and not any("://" in it or "*" in it for it in _listed(value))
+
+
 def _is_seconds(value: Any) -> bool:
     return type(value) in (int, float) and 0 < value <= 86_400
 
@@ -136,7 +142,6 @@ _PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
 _SHELL = (_is_text, "a shell command in quotes")
 _OF_COMPOSE: _Keys = {
     "services": (_is_table, 'lines such as services.jobs = "worker"'),
-    "may_reach": (_is_texts, 'a list of hosts, such as ["mail.example.com"]'),
     "keep_ports": (lambda it: type(it) is bool, "true or false"),
 }
 KEYS: _Keys = {
@@ -146,6 +151,8 @@ KEYS: _Keys = {
     "known": (_is_texts, "a list of the names of findings"),
     "baseline": (_is_text, 'the path of a file, such as "crosswind-baseline.toml"'),
     "allow_gaps": (lambda it: type(it) is bool or _is_texts(it), 'true, or a list such as ["api -> db"]'),
+    "may_reach": (_is_servers, 'a list of hosts or sockets, such as ["mail.example.com", "localhost:9200"]'),
+    "may_write": (_is_texts, 'a list of files or folders, such as ["test-results", "~/.m2"]'),
     "ignore": (_is_texts, 'a regular expression or a list of them, such as "^audit_log$"'),
     "cache": (_is_texts, 'a regular expression or a list of them, such as "^redis:"'),
     "restart": (_is_texts, 'a list of roles, such as ["api"]'),
@@ -255,6 +262,8 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
         rules=Rules(**options),
         allow_gaps=table.get("allow_gaps", False),
         compose=compose,
+        may_reach=_listed(table.get("may_reach", [])),
+        may_write=_listed(table.get("may_write", [])),
     )
 
 

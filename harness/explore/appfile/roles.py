@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import shlex
 import socket
 import sys
 from collections.abc import Mapping, Sequence
@@ -12,31 +14,40 @@ from typing import Any
 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import process_tree
+from crosswind.clusters.machine.environment import WEB_PROXIES, inherited_environment
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.confinement import SETUP, Confinement
 from crosswind.harness.explore.appfile.dumps import store
 from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, variable
-from crosswind.harness.explore.appfile.guard import UNSET, inherited_urls, store_url
+from crosswind.harness.explore.appfile.urls import UNSET, inherited_urls, store_url
 from crosswind.system.interface import Address, Node, Start
 from crosswind.system.program import Program
 
+# These tools call their makers at each start, and each refused call would be a gap.
+_OFFLINE = {"npm_config_update_notifier": "false", "NEXT_TELEMETRY_DISABLED": "1", "CHECKPOINT_DISABLE": "1"}
 
-def system(file: AppFile, url: str = "") -> Any:
+
+def system(file: AppFile, confinement: Confinement, url: str = "") -> Any:
     """Build the system for `crosswind.start` from an app.toml. Raises PlanError.
 
     url: the URL of the request recorder, if there is one
     """
     roles = {
-        name: store(name, role, file.here) if isinstance(role, StoreRole) else _Service(file, name, role, url)
+        name: store(name, role, file.here)
+        if isinstance(role, StoreRole)
+        else _Service(file, confinement, name, role, url)
         for name, role in file.roles.items()
     }
     # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
     harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
-    return SimpleNamespace(roles=roles, start_s=file.start_s, harmless=harmless)
+    return SimpleNamespace(
+        roles=roles, start_s=file.start_s, harmless=harmless, close=confinement.note_changes
+    )
 
 
 def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
     """Return the environment variables for roles and commands. url: the URL of the request recorder, if any"""
-    env = {"HERE": str(file.here), "PYTHON": sys.executable}
+    env = {"HERE": str(file.here.resolve()), "PYTHON": sys.executable, **_OFFLINE}
     env |= {variable(name): str(address) for name, address in addresses.items()}
     for entry in [it for it in file.entries if it in addresses][:1]:
         env["URL"] = url or f"http://{addresses[entry]}"
@@ -65,7 +76,9 @@ class _Service(Program):
 
     binds_all = True
 
-    def __init__(self, file: AppFile, name: str, role: ServiceRole, url: str) -> None:
+    def __init__(
+        self, file: AppFile, confinement: Confinement, name: str, role: ServiceRole, url: str
+    ) -> None:
         shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
         # With `exec`, signals reach the program. But it takes neither a list of commands nor variables in front.
         is_simple = not re.search(r"[;&|\n(]|^\s*\w+=|^\s*exec\b", role.run.strip())
@@ -77,7 +90,7 @@ class _Service(Program):
             ready=role.ready or (self._accepts if role.port else None),
             restart=True,
         )
-        self.here, self._file, self._url = file.here, file, url
+        self.here, self._file, self._url, self._confinement = file.here.resolve(), file, url, confinement
         if role.port:
             _expect_free(f"{file.path}: roles.{name}.port", role.port)
 
@@ -87,7 +100,20 @@ class _Service(Program):
         for address in node.listen.values():
             env |= {"HOST": address.host, "PORT": str(address.port)}
         start = super().start(node, nodes)
-        return replace(start, env=env | {name: expand(str(text), env) for name, text in start.env.items()})
+        env |= {name: expand(str(text), env) for name, text in start.env.items()}
+        sandbox, policy = self._confinement.sandbox(node.directory.parent), self._confinement.policy
+        inherited, setup = inherited_environment(), []
+        if start.setup:
+            command = ["sh", "-c", 'eval "$CROSSWIND_PROXIES"; exec "$@"', "setup", *start.setup]
+            setup = sandbox.command(command, policy(SETUP + node.role, addresses))
+            env["CROSSWIND_PROXIES"] = _exports_of_proxies(env, addresses)
+        moved = sandbox.view.environment({**inherited, **env})
+        return replace(
+            start,
+            command=sandbox.command(start.command, policy(node.role, addresses)),
+            setup=setup,
+            env={name: it for name, it in moved.items() if name in env or it != inherited.get(name)},
+        )
 
     def _accepts(self, node: Node) -> bool:
         """Tell whether the program listens on its port.
@@ -110,6 +136,16 @@ class _Service(Program):
                 " as with --host $HOST --port $PORT"
             )
         return bool(hosts)
+
+
+def _exports_of_proxies(env: Mapping[str, str], addresses: Mapping[str, Address]) -> str:
+    """Return a script that gives `setup` the user's web proxies, which no other program inherits."""
+    proxies = {name: it for name, it in os.environ.items() if name.lower() in WEB_PROXIES and name not in env}
+    direct = ["localhost", "127.0.0.1", *(it.host for it in addresses.values())]
+    direct += filter(None, map({**os.environ, **env}.get, ("no_proxy", "NO_PROXY")))
+    if proxies:
+        proxies |= dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(direct))
+    return "".join(f"export {name}={shlex.quote(it)};" for name, it in proxies.items())
 
 
 def _expect_free(key: str, port: int) -> None:

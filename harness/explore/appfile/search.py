@@ -10,18 +10,20 @@ import socket
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.words import count
 from crosswind.clusters.container import holders
+from crosswind.clusters.proxies.link_names import parse_links
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.appfile import compose, guard, roles, shell
+from crosswind.harness.explore.appfile import compose, roles, shell, urls
 from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
+from crosswind.harness.explore.appfile.confinement import Confinement
 from crosswind.harness.explore.appfile.file import AppFile, variable
 from crosswind.harness.explore.appfile.recorder import Recorder, Write
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.search.arguments import links_of
 from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Account
@@ -48,12 +50,16 @@ def explore_file(
     options:  keyword arguments for `explore_cases`
     """
     learn_settings(file.scripts())
+    options = {"allow_gaps": file.allow_gaps, **options}
+    links = parse_links("allow_gaps", links_of(options["allow_gaps"]))
+    outside = [(caller, server) for caller, server in links if not {*server}.isdisjoint(":/@")]
     with contextlib.ExitStack() as stack:
         if file.compose:
             stack.enter_context(holders.keeping())
             file = compose.with_roles(file)
-        guard.check_texts(file, {"the command after --": " ".join(recorded or ())})
-        commands = shell.Shell(file)
+        confinement = Confinement(file, outside, is_recorded=bool(recorded))
+        stack.callback(confinement.close)
+        commands = shell.Shell(file, confinement)
         rules = replace(file.rules, prepare=commands.prepare)
         cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
         if recorded is None:
@@ -61,10 +67,10 @@ def explore_file(
         else:
             session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
             cases, url = session.cases, session.url
-        system, options = file.compose or roles.system(file, url), {"allow_gaps": file.allow_gaps, **options}
-        for name, value in guard.inherited_urls(file).items():
+        system = file.compose or roles.system(file, confinement, url)
+        for name, value in urls.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
-        options["folder"] = None if file.compose else file.here  # a Compose file's folders are copied
+        options["watch"] = confinement.watch
         return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options).exit_code
 
 
@@ -122,7 +128,13 @@ class _Session:
         self._addresses = {role: "{}:{}".format(*it.getsockname()) for role, it in listeners.items()}
         self.url = f"http://{next(iter(self._addresses.values()))}"
         self._command = command
-        if command and not self._is_script and "$" not in command[0] and not shutil.which(command[0]):
+        may_be_made = any(it.setup for it in file.services.values())
+        if (
+            command
+            and not (self._is_script or may_be_made)
+            and "$" not in command[0]
+            and not shutil.which(command[0])
+        ):
             raise PlanError(
                 f"{command[0]}: no such program; after `--`, give the command that sends requests to $URL"
             )
@@ -146,7 +158,6 @@ class _Session:
             app, stores, self._listen(app), quiet_s, rules.timeout_s, tell
         ).recording() as recording:
             code = self._run(app) if self._command else self._wait()
-        guard.check_calls(self._file, app)
         print(
             f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
         )
@@ -202,7 +213,7 @@ class _Session:
             else [roles.expand(it, env) for it in self._command]
         )
         print(f"recording what the command sends to $URL, which is {self.url}", flush=True)
-        code = shell.run(words, env, Path.cwd())
+        code = self._commands.record(app, words, env, self._addresses)
         print(flush=True)  # the command has our terminal, and may not have ended its last line
         return code
 

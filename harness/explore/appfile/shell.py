@@ -7,21 +7,26 @@ import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from crosswind.clusters.confinement.folders import below, entries
 from crosswind.clusters.machine import process_tree
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import compose
+from crosswind.harness.explore.appfile.confinement import PREPARE, RECORDED, Confinement
 from crosswind.harness.explore.appfile.file import AppFile
-from crosswind.harness.explore.appfile.guard import UNSET, check_calls
 from crosswind.harness.explore.appfile.roles import variables
+from crosswind.harness.explore.appfile.urls import OVERRIDING, UNSET
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, folder
 from crosswind.harness.scripted import App
+from crosswind.system.interface import Address
 
+_CAN_CONFINE = sys.platform == "linux"
 MOST_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
 _COPIED_BYTES = 64 * 1024
@@ -36,7 +41,7 @@ def run(
     timeout_s: float | None = None,
     output: tuple[IO[bytes], IO[bytes]] | None = None,
 ) -> int | None:
-    """Run a command, then kill all processes that it started. Return its exit code, or None after a timeout.
+    """Run a command unconfined, then kill all that it started. Return its exit code, or None after a timeout.
 
     output: the files for stdout and stderr. By default, the command uses this process's terminal
     """
@@ -73,31 +78,33 @@ class Shell:
     The commands run in a separate folder that mirrors the files next to app.toml. New files go into that folder.
     """
 
-    def __init__(self, file: AppFile) -> None:
-        self._file = file
+    def __init__(self, file: AppFile, confinement: Confinement) -> None:
+        self._file, self._confinement, self._here = file, confinement, file.here.resolve()
         self._checked: set[str] = set()
         # How far above the file's folder the commands reach.
-        self._ups = min(max(it.count("../") for it in file.scripts().values()), len(file.here.parents))
+        self._ups = min(max(it.count("../") for it in file.scripts().values()), len(self._here.parents))
 
     def variables(self, app: App) -> dict[str, str]:
-        served = (name for name in dict.fromkeys(app.roles.values()) if app.node(name).address)
-        addresses = {name: app.address(name) for name in served} | compose.published(self._file, app)
+        addresses = _addresses(app) | compose.published(self._file, app)
         return variables(self._file, addresses) | (compose.variables(app) if self._file.compose else {})
 
     def directory(self, app: App) -> Path:
-        parts = self._file.here.parts
+        parts = self._here.parts
         return folder(app).joinpath(*parts[len(parts) - self._ups :])
 
     def prepare(self, app: App) -> None:
         """Fill the commands' folder, and run `prepare`. Raises PlanError."""
-        check_calls(self._file, app)
-        real, shown = self._file.here, self.directory(app)
+        real, shown = self._here, self.directory(app)
         shown.mkdir(parents=True, exist_ok=True)
         for _ in range(self._ups + 1):
-            _show(real, shown)
+            if _CAN_CONFINE:
+                view = self._confinement.sandbox(app.directory).view
+                _show(below(view.root, real), view.path(real), shown)
+            else:
+                _show(real, real, shown)
             real, shown = real.parent, shown.parent
         if self._file.prepare:
-            code, _, errors = self._run(app, self._file.prepare, self._file.start_s)
+            code, _, errors = self._run(app, PREPARE, self._file.prepare, self._file.start_s)
             if code != 0:
                 ended = (
                     f"exited with {code}" if code else f"did not end within start_s={self._file.start_s:g}"
@@ -105,7 +112,23 @@ class Shell:
                 raise PlanError(
                     f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
                 )
-            check_calls(self._file, app)
+        self._confinement.begin_counting()
+
+    def record(
+        self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
+    ) -> int | None:
+        """Run the recorded command on our terminal, and return its exit code. fronts: {role: recorder's address}"""
+        if not _CAN_CONFINE:
+            return run(command, env, Path.cwd())
+        sandbox = self._confinement.sandbox(app.directory)
+        policy = self._confinement.policy(
+            RECORDED, _addresses(app) | {role: Address(it) for role, it in fronts.items()}
+        )
+        # A shell also runs a script that has no #! line.
+        command, directory = ["bash", "-c", 'exec "$@"', "bash", *command], sandbox.view.path(Path.cwd())
+        code = sandbox.run(command, policy, _environment(env), directory, (0, 1, 2))
+        self._confinement.end_recording()
+        return code
 
     def action(self, name: str) -> Action:
         """Wrap the named shell command in an `Action`.
@@ -114,10 +137,11 @@ class Shell:
         """
 
         def perform(app: App) -> Reply:
-            code, output, errors = self._run(app, self._file.commands[name], self._file.rules.timeout_s)
+            code, output, errors = self._run(
+                app, f"commands.{name}", self._file.commands[name], self._file.rules.timeout_s
+            )
             if name not in self._checked:
                 self._checked.add(name)
-                check_calls(self._file, app)
                 if code in (126, 127):
                     raise PlanError(
                         f"{self._file.path}: commands.{name}: {_last(errors)}; install the program,"
@@ -134,27 +158,43 @@ class Shell:
 
         return Action(name, perform)
 
-    def _run(self, app: App, script: str, timeout_s: float) -> tuple[int | None, str, str]:
+    def _run(self, app: App, program: str, script: str, timeout_s: float) -> tuple[int | None, str, str]:
         """Run a script, and return its exit code, stdout and stderr.
 
         The output goes to temporary files, since a pipe would stay open as long as any child process lives.
         """
         with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
-            code = run(
-                ["bash", "-ec", script], self.variables(app), self.directory(app), timeout_s, (output, errors)
-            )
+            command, env, directory = ["bash", "-ec", script], self.variables(app), self.directory(app)
+            if _CAN_CONFINE:
+                sandbox = self._confinement.sandbox(app.directory)
+                policy = self._confinement.policy(program, _addresses(app))
+                with Path(os.devnull).open("rb") as nothing:
+                    streams = [it.fileno() for it in (nothing, output, errors)]
+                    code = sandbox.run(command, policy, _environment(env), directory, streams, timeout_s)
+            else:
+                code = run(command, env, directory, timeout_s, (output, errors))
             return code, _text(output), _text(errors)
 
 
-def _show(real: Path, shown: Path) -> None:
-    """Make the files of `real` appear in `shown`: copy small files, and link to everything else."""
-    with contextlib.suppress(PermissionError):
-        for path in [it for it in real.iterdir() if not (shown / it.name).exists()]:
-            with contextlib.suppress(OSError):  # it is gone, or cannot be read
-                if path.is_file() and path.stat().st_size <= _COPIED_BYTES:
-                    shutil.copy(path, shown)
-                else:
-                    (shown / path.name).symlink_to(path)
+def _addresses(app: App) -> dict[str, Address]:
+    return {name: app.address(name) for name in dict.fromkeys(app.roles.values()) if app.node(name).address}
+
+
+def _environment(env: Mapping[str, str]) -> dict[str, str]:
+    return {name: it for name, it in {**inherited_environment(), **env}.items() if name not in OVERRIDING}
+
+
+def _show(source: Path, target: Path, shown: Path) -> None:
+    """Make a folder's files appear in `shown`: copy small files, and link to everything else.
+
+    source, target: the folder's paths for this process, and for the commands
+    """
+    for entry in [it for it in entries(source) if not os.path.lexists(shown / it.name)]:
+        with contextlib.suppress(OSError):  # it is gone, or cannot be read
+            if entry.is_file() and entry.stat().st_size <= _COPIED_BYTES:
+                shutil.copy(entry, shown)
+            else:
+                (shown / entry.name).symlink_to(target / entry.name)
 
 
 def _text(file: IO[bytes]) -> str:

@@ -1,0 +1,119 @@
+"""Starts a warden (warden.py), and runs programs under it."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import sys
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import asdict
+from pathlib import Path
+
+from crosswind.clusters.confinement import enter, warden
+from crosswind.clusters.confinement.connections import Policy
+from crosswind.clusters.confinement.view import TREE, View
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.machine.supervisor_client import python_env
+
+
+class Sandbox:
+    """One view and its warden, which last at most as long as this process. Raises ClusterError.
+
+    projects, others, may_write: see `Folders`
+    log:       gets a line of JSON for each outside server that a program calls
+    strangers: children of this process that are not ours, as after `redis-server & exec crosswind`
+    lacks:     see `Warden`
+    """
+
+    def __init__(
+        self,
+        projects: Sequence[Path],
+        others: Sequence[Path] = (),
+        may_write: Sequence[Path] = (),
+        log: Path = Path(os.devnull),
+        strangers: Collection[int] = (),
+    ) -> None:
+        plan = {"folders": [projects, others, may_write], "log": log, "strangers": [*strangers]}
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", warden.__name__, json.dumps(plan, default=str)],
+            env=python_env(os.environ),
+            cwd="/",
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            start_new_session=True,
+        )
+        assert self._process.stdout
+        if not (line := self._process.stdout.readline()):
+            raise ClusterError(
+                f"no private view of {projects[0]} can be made ({self.close()}); set TMPDIR to a folder"
+                " with room for a copy of it"
+            )
+        self.lacks: dict[str, str]
+        self._directory, root, self.lacks = json.loads(line)
+        self.view = View(
+            Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name] or ["\0"]
+        )
+
+    def unprotected(self) -> list[str]:
+        """Return a phrase for each thing that this machine cannot confine."""
+        phrases = {
+            "seccomp": "programs can reach any server (seccomp: {seccomp})",
+            "landlock": "programs run in a copy of the project, but can change your files outside it"
+            " (overlay: {overlay}; Landlock: {landlock})",
+        }
+        return [text.format_map(self.lacks) for name, text in phrases.items() if name in self.lacks]
+
+    def command(self, command: Sequence[object], policy: Policy) -> list[str]:
+        """Return a command that runs the given one confined. That one must first change its directory."""
+        launcher = [sys.executable, "-I", "-S", enter.__file__, self._directory, json.dumps(asdict(policy))]
+        return [*launcher, *(self.view.text(str(it)) for it in command)]
+
+    def run(
+        self,
+        command: Sequence[str],
+        policy: Policy,
+        env: Mapping[str, str],
+        directory: Path,
+        streams: Sequence[int],
+        timeout_s: float | None = None,
+    ) -> int | None:
+        """Run a command, then kill the processes that it started. Return its exit code, or None after a timeout.
+
+        directory: a path as confined programs see it. streams: its standard input, output and error
+        """
+        request = {
+            "command": [*map(self.view.text, command)],
+            "policy": json.dumps(asdict(policy)),
+            "env": self.view.environment(env),
+            "directory": str(directory),
+        }
+        try:
+            with enter.dial(self._directory) as link:
+                socket.send_fds(link, [json.dumps(request).encode()], streams)
+                link.settimeout(timeout_s)
+                with contextlib.suppress(TimeoutError):
+                    return int(link.recv(16))
+                link.shutdown(socket.SHUT_WR)
+                link.settimeout(None)
+                link.recv(16)  # the warden hangs up when it has killed the command
+                return None
+        except (OSError, ValueError) as error:
+            reason = self.close() or (error if isinstance(error, OSError) else "it was killed")
+            raise ClusterError(f"the process that confines the programs has ended: {reason}") from None
+
+    def written(self) -> set[Path]:
+        """Return the files and folders that a recorded command has written or named."""
+        with contextlib.suppress(FileNotFoundError):
+            return {
+                *map(Path, os.fsdecode(Path(self._directory, warden.WRITTEN).read_bytes()).split("\0")[:-1])
+            }
+        return set()
+
+    def close(self) -> str:
+        """End the programs, and remove the view. Return the last line of the warden's errors."""
+        errors = self._process.communicate(b".")[1] if self._process.returncode is None else b""
+        return errors.decode(errors="replace").strip().rpartition("\n")[2]

@@ -1,0 +1,58 @@
+"""Traces confined programs, so that a signal does not fail a system call that waits for the warden.
+
+Such a call would end with EINTR before it has begun. After `connect`, Python and libpq take that to mean that the
+connection is under way, and go on with a socket that was never connected. A tracer sees each signal first, and can
+have the call repeated. Tracing also lets the warden read the programs' memory under Yama, and ends them with it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+from collections.abc import Collection, Iterator
+
+from crosswind.clusters.confinement.enter import libc
+
+# From <linux/ptrace.h>, <linux/wait.h> and <linux/errno.h>.
+_POKEUSER, _CONT, _GETREGS, _SEIZE, _LISTEN = 6, 7, 12, 0x4206, 0x4208
+_DESCENDANTS, _EXITKILL, _EVENT_STOP, _ALL_THREADS = 0xE, 0x100000, 128, 0x40000000
+_ERESTARTSYS, _ERESTARTNOINTR = -512, -513
+# The registers of x86-64: how many there are, and the places of a system call's result and number.
+_REGISTERS, _RESULT, _NUMBER = 27, 10, 15
+
+
+def trace(pid: int) -> None:
+    """Trace a process and its later descendants, unless a debugger does, or the machine forbids it."""
+    with contextlib.suppress(OSError):
+        libc("ptrace", _SEIZE, pid, 0, _DESCENDANTS | _EXITKILL)
+
+
+def resume_all(held: Collection[int]) -> Iterator[tuple[int, int]]:
+    """Let the threads go on that have stopped for the tracer, and yield (pid, exit code) of those that have ended.
+
+    held: the numbers of the system calls that may wait for the warden
+    """
+    events = []
+    with contextlib.suppress(ChildProcessError):
+        while (event := os.waitpid(-1, os.WNOHANG | _ALL_THREADS))[0]:
+            events.append(event)
+    for pid, status in events:
+        if not os.WIFSTOPPED(status):
+            yield pid, os.waitstatus_to_exitcode(status)
+            continue
+        number, reason = os.WSTOPSIG(status), status >> 16
+        with contextlib.suppress(ProcessLookupError):  # it was killed meanwhile
+            if not reason:
+                _repeat_interrupted(pid, held)
+            is_paused = reason == _EVENT_STOP and number != signal.SIGTRAP
+            libc("ptrace", _LISTEN if is_paused else _CONT, pid, 0, 0 if reason else number)
+
+
+def _repeat_interrupted(pid: int, held: Collection[int]) -> None:
+    if os.uname().machine == "x86_64":
+        registers = (ctypes.c_long * _REGISTERS)()
+        libc("ptrace", _GETREGS, pid, 0, registers)
+        if registers[_NUMBER] in held and registers[_RESULT] == _ERESTARTSYS:
+            libc("ptrace", _POKEUSER, pid, 8 * _RESULT, _ERESTARTNOINTR)

@@ -1,0 +1,74 @@
+"""The private view of the files that the programs of one cluster share, as Crosswind sees it from outside."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import stat
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from crosswind.clusters.confinement.folders import below, real, walk
+
+TREE = "crosswind-view"
+_Version = tuple[int, ...]
+
+
+def real_path(path: str) -> str:
+    """Return the user's path for one that a confined program has named."""
+    return path.rpartition(f"/{TREE}")[2]
+
+
+class View:
+    """A view that overlay.py or copies.py has built. Its methods take and return the user's paths.
+
+    tree: holds the private files at their absolute paths: the overlays' upper layers, or the copy
+    root: the view's root folder. Only read there: SQLite resolves such a path, and would write the user's file
+    """
+
+    def __init__(self, tree: Path, root: Path, projects: Sequence[str]) -> None:
+        self.tree, self.root, self.is_copy = tree, root, root == tree
+        self._project = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, projects))})(?![\w.-])")
+        self._versions: dict[str, _Version] = {}
+
+    def path(self, path: Path) -> Path:
+        """Return the path at which confined programs find a file."""
+        return below(self.tree, real(path)) if self.is_copy else path
+
+    def text(self, text: str) -> str:
+        """Return an argument or a setting in which the projects' paths lead into the view."""
+        return self._project.sub(lambda it: str(self.path(Path(it[0]))), text)
+
+    def environment(self, env: Mapping[str, str]) -> dict[str, str]:
+        """Return an environment whose paths lead into the view."""
+        if not self.is_copy:
+            return dict(env)
+        homes = [it for it in env if re.fullmatch(r"(XDG_\w+_)?HOME", it) and env[it].startswith("/")]
+        moved = {it: str(self.path(Path(env[it]))) for it in homes} | {
+            "TMPDIR": str(self.tree.with_name("tmp"))
+        }
+        return {name: self.text(it) for name, it in env.items()} | moved
+
+    def changes(self) -> dict[Path, bool]:
+        """Return {file: whether it is new} for what was made, changed or deleted since the last call."""
+        before, start = self._versions, len(str(self.tree))
+        now = self._versions = {
+            it.path[start:]: found for it in walk(self.tree) if (found := _version(it.path))
+        }
+        # An overlay also copies a file that is only opened for writing, so a new one is compared with the user's.
+        changed = [it for it in before.keys() | now if now.get(it) != (before.get(it) or _version(it))]
+        return {Path(it): it not in before and not os.path.lexists(it) for it in sorted(changed)}
+
+
+def _version(path: str) -> _Version:
+    """Return what tells the versions of a file apart. A folder has none, unless an overlay marks it as made anew."""
+    with contextlib.suppress(OSError):
+        status = os.lstat(path)
+        if not stat.S_ISDIR(status.st_mode):
+            return status.st_mode, status.st_size, status.st_mtime_ns
+        if any(it.endswith(".overlay.opaque") for it in os.listxattr(path)) and os.path.lexists(
+            real_path(path)
+        ):
+            return (status.st_ino,)
+    return ()

@@ -1,0 +1,72 @@
+"""The URLs of the stores, and the variables of the environment and of .env files that get them."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from urllib.parse import quote
+
+from crosswind.clusters.machine.consent import split
+from crosswind.harness.explore.appfile.file import AppFile, variable
+
+# PostgreSQL's clients prefer these to a host that they are given. Some refuse them even if they are empty.
+OVERRIDING = ("PGHOSTADDR", "PGSERVICE", "PGSERVICEFILE")
+UNSET = f"unset {' '.join(OVERRIDING)}"
+_URL = re.compile(
+    r"\b(?P<scheme>(?:jdbc:)?(?P<kind>postgres|postgis|mysql|mariadb|redis|mongodb|amqp)[\w+]*)://"
+    r"(?:[^\s/]*@)?(?P<host>[^\s/?\"']*)(?P<rest>\S*)"
+)
+_KINDS = {"postgis": "postgres", "mariadb": "mysql"}
+# Applications load these files by themselves, but a variable of the environment wins over them.
+_ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local")
+
+
+def inherited_urls(file: AppFile) -> dict[str, str]:
+    """Return replacements for the variables in the environment and in .env files that hold a data store's URL.
+
+    Each new value points at the first role of the same kind of store, with its Redis database number.
+    Without such a role it is empty, unless `may_reach` names the server.
+    """
+    settings: dict[str, str] = {}
+    for name in _ENV_FILES:
+        with contextlib.suppress(OSError):
+            text = (file.here / name).read_text("utf-8-sig", "replace")
+            settings |= re.findall(r"(?m)^[ \t]*(?:export +)?(\w+) *= *[\"']?(\S*)", text)
+    replaced = {}
+    for name, value in (*settings.items(), *os.environ.items()):
+        if url := _URL.match(value):
+            role = _role_for(file, url["kind"])
+            if role:
+                number = re.search(r"(?:^/|[?&]db=)(\d+)", url["rest"]) if url["kind"] == "redis" else None
+                replaced[name] = store_url(file, role, url["scheme"]) + (f"/{number[1]}" if number else "")
+            elif not _may_reach(file, url["host"]):
+                replaced[name] = ""
+    return replaced
+
+
+def store_url(file: AppFile, name: str, scheme: str = "") -> str:
+    """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port."""
+    role, address = file.stores[name], f"${variable(name)}"
+    usual, user, database = {
+        "postgres": ("postgresql", "postgres", role.database or "postgres"),
+        "mysql": ("mysql", "root", role.database or "test"),
+        "redis": ("redis", "", ""),
+        "stub": ("http", "", ""),
+    }[role.store]
+    scheme = scheme.replace("rediss", "redis") or usual
+    user, password = quote(role.user or user, safe=""), quote(role.password, safe="")
+    if scheme.startswith("jdbc:"):
+        return f"{scheme}://{address}/{database}?user={user}{password and f'&password={password}'}"
+    login = f"{user}:{password}" if password else user
+    return f"{scheme}://{login and f'{login}@'}{address}{database and f'/{database}'}"
+
+
+def _may_reach(file: AppFile, server: str) -> bool:
+    host, port = split(server.replace("127.0.0.1", "localhost"))
+    allowed = (split(it.replace("127.0.0.1", "localhost")) for it in file.may_reach)
+    return any(name == host and (only == port or None in (only, port)) for name, only in allowed)
+
+
+def _role_for(file: AppFile, kind: str) -> str:
+    return next((name for name, it in file.stores.items() if it.store == _KINDS.get(kind, kind)), "")
