@@ -25,7 +25,7 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import namespaces, pipe, process_tree
 from crosswind.clusters.machine.addresses import Address, listen
 from crosswind.clusters.machine.host import accept, check_limits
-from crosswind.clusters.netns.hosts.redirects import EVERY_PORT, redirect, stand_in
+from crosswind.clusters.netns.hosts.redirects import EVERY_PORT, enclose, redirect, stand_in
 from crosswind.clusters.proxies.listeners import CLIENT, Routes
 from crosswind.clusters.proxies.lock_waits import LockWaits
 from crosswind.clusters.proxies.proxy import prepare
@@ -47,8 +47,8 @@ _IDLE_LOOKS, _IDLE_PAUSE_S = 6, 0.015
 class SideSupervisor(Supervisor):
     """Answers the requests of backends/stack.py.
 
-    It sends two more notifications: {"tunnel": …} for tunnelled connections, and {"killed": node} before it crashes a
-    node.
+    It sends more notifications: {"tunnel": …} for tunnelled connections, {"killed": node} before it crashes a node, and
+    {"refused": [container, address]} for a call that would have left the stack.
     """
 
     async def open_stack(
@@ -56,7 +56,7 @@ class SideSupervisor(Supervisor):
     ) -> None:
         """Open the relays. Call this before any of the user's programs starts.
 
-        holders: {container: {"pid", "addresses"}}
+        holders: {container: {"pid", "addresses", and "exits" if it may call only these [address, port] outside}}
         nodes:   {container with links: {"login": [port, user, password], "shared": paths that other services mount}}
         is_new:  whether the holders have no nftables rules yet
         links:   keyword arguments for Routes
@@ -67,7 +67,13 @@ class SideSupervisor(Supervisor):
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
         self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-        self._escapes = Escapes(self._owners, Harmless(harmless, {name: {} for name in nodes}))
+        self._exits = {name: [*map(tuple, it["exits"])] for name, it in holders.items() if "exits" in it}
+        self._escapes = Escapes(
+            self._owners,
+            Harmless(harmless, {name: {} for name in holders}),
+            self._exits,
+            lambda *call: self._tell({"refused": call}),
+        )
         self._tunnel = Tunnel(lambda *message: self._tell({"tunnel": message}))
         self._loopback = socket.create_server(("127.0.0.1", 0))
         self._pids: dict[str, int] = {}
@@ -89,9 +95,10 @@ class SideSupervisor(Supervisor):
         self._loop.add_reader(listener, self._accept, listener, name)
         if is_new:
             redirect({EVERY_PORT: RELAY_PORT}, [it for it in self._owners if ":" not in it])
-        if name in self._nodes:
-            events = self._escapes.watch(name)
-            self._loop.add_reader(events, self._escapes.hear, events, name)
+            if name in self._exits:
+                enclose([*((it, None) for it in self._owners), *self._exits[name]])
+        events = self._escapes.watch(name)
+        self._loop.add_reader(events, self._escapes.hear, events, name, name in self._nodes)
 
     @contextlib.contextmanager
     def _within(self, name: str) -> Iterator[None]:

@@ -17,6 +17,7 @@ from crosswind.clusters.container.compose_stores import SIGNS
 from crosswind.clusters.container.compose_stores import Login as Login  # noqa: PLC0414
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine.consent import split
 from crosswind.system.description import Description
 
 KINDS = (*SIGNS, "server", "worker", "once")
@@ -219,7 +220,7 @@ def _consented(it: Settings, may_reach: object) -> list[str]:
     if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
         raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
     found = {host: setting for setting, host in servers_outside(it)}
-    allowed = {host.lower() for host in may_reach}
+    allowed = {split(host)[0] for host in may_reach}
     if refused := [host for host in found if host not in allowed]:
         places = ", ".join(f"{host} ({found[host]})" for host in refused)
         raise ClusterError(

@@ -137,6 +137,9 @@ class Holders:
         """Return the full name that Docker uses for a container."""
         return f"{self._slot.project}-{name}-1"
 
+    def holder(self, name: str) -> str:
+        return self.container(_HOLDER + name)
+
     def image(self, name: str) -> str:
         return str(self._copy["services"][name]["image"])
 

@@ -11,7 +11,7 @@ from collections.abc import Collection
 def split(entry: str) -> tuple[str, int | None]:
     """Return the host of an entry, and its port if it has one."""
     found = re.fullmatch(r"(\[.*\]|[^:]*):([0-9]{1,5})", entry)
-    host, port = (found[1], int(found[2])) if found else (entry, None)
+    host, port = (found[1], int(found[2])) if found and 0 < int(found[2]) < 2**16 else (entry, None)
     return host.strip("[]").lower(), port
 
 

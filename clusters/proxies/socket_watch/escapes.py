@@ -5,7 +5,8 @@ from __future__ import annotations
 import contextlib
 import os
 import socket
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from functools import cache
 from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 
@@ -24,11 +25,20 @@ class Escapes:
     """Records the container traffic that bypasses the relays.
 
     owners:    {address: the container that has this address}
+    exits:     {container that is enclosed: the (address, port or None) that it may call outside}
+    refused:   is told the container and the address of each other call, which the container's rules have refused
     strangers: (node, address) for each TCP call to a server outside the Compose stack
     said:      messages that describe the other traffic that bypasses the relays, such as UDP
     """
 
-    def __init__(self, owners: Mapping[str, str], harmless: Harmless) -> None:
+    def __init__(
+        self,
+        owners: Mapping[str, str],
+        harmless: Harmless,
+        exits: Mapping[str, Collection[tuple[str, int | None]]],
+        refused: Callable[[str, str], None],
+    ) -> None:
+        self._exits, self._refused = exits, cache(refused)
         self._owners, self._harmless = owners, harmless
         self.strangers: dict[Pair, None] = {}
         self.said: dict[str, None] = {}
@@ -46,20 +56,25 @@ class Escapes:
             self.said[UNWATCHED.format(node)] = None
         return events
 
-    def hear(self, events: socket.socket, node: str) -> None:
+    def hear(self, events: socket.socket, node: str, has_links: bool) -> None:
         try:
             for flow in flows.read(events):
-                if self._owners.get(flow.source, node) == node and len(self.said) < MOST_SEEN:
-                    self._note(node, flow)
+                if self._owners.get(flow.source, node) == node:
+                    self._note(node, flow, has_links)
         except OSError:
             self.said[UNWATCHED.format(node)] = None
 
-    def _note(self, node: str, flow: flows.Flow) -> None:
+    def _note(self, node: str, flow: flows.Flow, has_links: bool) -> None:
         server = self._owners.get(flow.target)
         if server == node or ip_address(flow.target).is_loopback or (flow.port == _DNS_PORT and not server):
             return
         address = address_text((flow.target, flow.port))
-        if flow.protocol == socket.IPPROTO_UDP:
+        entries = {(flow.target, None), (flow.target, flow.port)}
+        if not server and node in self._exits and entries.isdisjoint(self._exits[node]):
+            self._refused(node, address)
+        elif not has_links or len(self.said) >= MOST_SEEN:
+            return
+        elif flow.protocol == socket.IPPROTO_UDP:
             if not self._harmless.udp(node, flow.port):
                 self._say(
                     f"{node} sends UDP to port {flow.port} of {server or flow.target}", f"udp:{flow.port}"

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind._polling import until
-from crosswind.clusters.container import compose_command, holders, readiness, sidecar
+from crosswind.clusters.container import compose_command, enclosure, holders, readiness, sidecar
 from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S
 from crosswind.clusters.container.engine import Engine
@@ -73,6 +73,8 @@ class StackCluster(SystemCluster):
         self._ports: dict[str, list[int]] = {}
         self._why: dict[str, str] = {}
         self._is_up = False
+        source = self.description.source
+        self._enclosure = source.enclosure if isinstance(source, enclosure.HasEnclosure) else None
 
     @staticmethod
     def check(system: Any) -> None:
@@ -113,6 +115,10 @@ class StackCluster(SystemCluster):
             await (held.start() if is_new else held.create(self._data_dir))
         finally:
             self._supervision = Supervision(await booting, log, self._note_exit, self._fail, self._hear)
+        for name, holder in held.running.items():
+            if self._enclosure and is_new:
+                servers = self._enclosure.may_reach(holders.role_of(self._services[name].name))
+                holder["exits"] = await enclosure.resolve(held.engine, held.holder(name), servers)
         harmless = self.description.harmless
         await self._ask(
             "open_stack",
@@ -237,6 +243,9 @@ class StackCluster(SystemCluster):
     def _hear(self, news: Facts) -> None:
         if "tunnel" in news:
             self._forwarding.hear(*news["tunnel"])
+        elif "refused" in news and self._enclosure:
+            name, address = news["refused"]
+            self._enclosure.note_refusal(holders.role_of(self._services[name].name), address)
         else:
             self._ordered_to_end.add(news["killed"])
 

@@ -134,8 +134,7 @@ class Confinement:
                 (port, names), address = _USUAL[store.store], addresses[name]
                 # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
                 leads |= dict.fromkeys((port, *names, address.port, f".s.PGSQL.{address.port}"), address)
-        caller = role if role in file.services else CLIENT
-        allowed = [*file.may_reach, *(server for source, server in self._links if source == caller)]
+        allowed = self.may_reach(role if role in file.services else CLIENT)
         if file.compose:
             allowed += [*_ENGINES, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
         if role != program:
@@ -147,6 +146,9 @@ class Confinement:
             downloads=role != program,
             is_recorded=program == RECORDED,
         )
+
+    def may_reach(self, role: str) -> list[str]:
+        return [*self._file.may_reach, *(server for caller, server in self._links if caller == role)]
 
     def _indexes(self) -> Iterator[str]:
         for name in _INDEX_FILES:

@@ -11,6 +11,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.container.enclosure import Enclosure
 from crosswind.clusters.user.layout import RESERVED
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement.actions import Rules
@@ -58,6 +59,7 @@ class Composed:
     may_reach: Sequence[str]
     keep_ports: bool
     start_s: float
+    enclosure: Enclosure | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

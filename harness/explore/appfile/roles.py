@@ -27,7 +27,7 @@ from crosswind.system.program import Program
 _OFFLINE = {"npm_config_update_notifier": "false", "NEXT_TELEMETRY_DISABLED": "1", "CHECKPOINT_DISABLE": "1"}
 
 
-def system(file: AppFile, confinement: Confinement, url: str = "") -> Any:
+def system(file: AppFile, url: str = "", confinement: Confinement | None = None) -> Any:
     """Build the system for `crosswind.start` from an app.toml. Raises PlanError.
 
     url: the URL of the request recorder, if there is one
@@ -41,7 +41,7 @@ def system(file: AppFile, confinement: Confinement, url: str = "") -> Any:
     # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
     harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
     return SimpleNamespace(
-        roles=roles, start_s=file.start_s, harmless=harmless, close=confinement.note_changes
+        roles=roles, start_s=file.start_s, harmless=harmless, close=confinement and confinement.note_changes
     )
 
 
@@ -77,7 +77,7 @@ class _Service(Program):
     binds_all = True
 
     def __init__(
-        self, file: AppFile, confinement: Confinement, name: str, role: ServiceRole, url: str
+        self, file: AppFile, confinement: Confinement | None, name: str, role: ServiceRole, url: str
     ) -> None:
         shell = ("sh", "-ec", f'cd "$HERE"; {UNSET}; eval "$0"')
         # With `exec`, signals reach the program. But it takes neither a list of commands nor variables in front.
@@ -101,6 +101,8 @@ class _Service(Program):
             env |= {"HOST": address.host, "PORT": str(address.port)}
         start = super().start(node, nodes)
         env |= {name: expand(str(text), env) for name, text in start.env.items()}
+        if not self._confinement:
+            return replace(start, env=env)
         sandbox, policy = self._confinement.sandbox(node.directory.parent), self._confinement.policy
         inherited, setup = inherited_environment(), []
         if start.setup:

@@ -59,7 +59,7 @@ def explore_file(
             file = compose.with_roles(file)
         confinement = Confinement(file, outside, is_recorded=bool(recorded))
         stack.callback(confinement.close)
-        commands = shell.Shell(file, confinement)
+        commands = shell.Shell(file, confinement if sys.platform == "linux" else None)
         rules = replace(file.rules, prepare=commands.prepare)
         cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]
         if recorded is None:
@@ -67,7 +67,11 @@ def explore_file(
         else:
             session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
             cases, url = session.cases, session.url
-        system = file.compose or roles.system(file, confinement, url)
+        system = (
+            replace(file.compose, enclosure=confinement)
+            if file.compose
+            else roles.system(file, url, confinement)
+        )
         for name, value in urls.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
         options["watch"] = confinement.watch

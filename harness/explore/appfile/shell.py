@@ -7,7 +7,6 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -26,7 +25,6 @@ from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, f
 from crosswind.harness.scripted import App
 from crosswind.system.interface import Address
 
-_CAN_CONFINE = sys.platform == "linux"
 MOST_OUTPUT_BYTES = 1_000_000
 # Files up to this size are copied into the commands' folder, since a command may write them, as it does a cookie jar.
 _COPIED_BYTES = 64 * 1024
@@ -78,7 +76,7 @@ class Shell:
     The commands run in a separate folder that mirrors the files next to app.toml. New files go into that folder.
     """
 
-    def __init__(self, file: AppFile, confinement: Confinement) -> None:
+    def __init__(self, file: AppFile, confinement: Confinement | None = None) -> None:
         self._file, self._confinement, self._here = file, confinement, file.here.resolve()
         self._checked: set[str] = set()
         # How far above the file's folder the commands reach.
@@ -97,7 +95,7 @@ class Shell:
         real, shown = self._here, self.directory(app)
         shown.mkdir(parents=True, exist_ok=True)
         for _ in range(self._ups + 1):
-            if _CAN_CONFINE:
+            if self._confinement:
                 view = self._confinement.sandbox(app.directory).view
                 _show(below(view.root, real), view.path(real), shown)
             else:
@@ -112,13 +110,14 @@ class Shell:
                 raise PlanError(
                     f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
                 )
-        self._confinement.begin_counting()
+        if self._confinement:
+            self._confinement.begin_counting()
 
     def record(
         self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
     ) -> int | None:
         """Run the recorded command on our terminal, and return its exit code. fronts: {role: recorder's address}"""
-        if not _CAN_CONFINE:
+        if not self._confinement:
             return run(command, env, Path.cwd())
         sandbox = self._confinement.sandbox(app.directory)
         policy = self._confinement.policy(
@@ -165,7 +164,7 @@ class Shell:
         """
         with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
             command, env, directory = ["bash", "-ec", script], self.variables(app), self.directory(app)
-            if _CAN_CONFINE:
+            if self._confinement:
                 sandbox = self._confinement.sandbox(app.directory)
                 policy = self._confinement.policy(program, _addresses(app))
                 with Path(os.devnull).open("rb") as nothing:
