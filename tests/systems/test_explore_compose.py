@@ -2,6 +2,7 @@
 
 import os
 import re
+import select
 import shutil
 import socket
 import subprocess
@@ -69,6 +70,29 @@ def test_the_twin_passes_with_two_commands(explore, listener):
     code, said = explore("app.toml", "order", "redeem+redeem", "--faults=lose-reply", FIXED="True")
     assert code == 0, said
     assert "it changes invoices, orders" in said and "it changes coupons, credits" in said
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("consents", [False, True])
+def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents, explore, shop, listener):
+    """The server listens on the gateway of the copy's own network."""
+    listener.close()
+    (shop / "compose.override.yml").write_text(
+        "networks: {default: {ipam: {config: [subnet: 10.213.7.0/24]}}}"
+    )
+    with socket.socket() as mine:
+        mine.setsockopt(socket.SOL_IP, 15, 1)  # IP_FREEBIND, since that network does not exist yet
+        mine.bind(("10.213.7.1", 0))
+        mine.listen()
+        code, address = shop / "app/store.py", "{}:{}".format(*mine.getsockname())
+        code.write_text(
+            f"import socket; socket.socket().connect_ex({mine.getsockname()})\n{code.read_text()}"
+        )
+        flags = [f"--may-reach={address}"] if consents else []
+        ended, output = explore("app.toml", "redeem+redeem", *flags, FIXED="True")
+        assert bool(select.select([mine], [], [], 0)[0]) == consents, output
+    refused = {*re.findall(rf"(\w+) was refused a connection to {address}", output)}
+    assert ended == 2 and refused == (set() if consents else {"api", "migrate", "worker"}), output
 
 
 def test_a_port_that_is_held_gets_one_line_and_no_call(explore, listener):

@@ -3,7 +3,6 @@
 import os
 import re
 import signal
-import socket
 import subprocess
 import sys
 from pathlib import Path
@@ -129,20 +128,6 @@ def lasts(process):
             return False
         psutil.wait_procs([process], 0.1)
     return True
-
-
-@pytest.mark.slow
-def test_a_service_that_calls_another_database_is_refused(example):
-    """The address is in a file of settings that Crosswind does not read."""
-    path = example / ".s.PGSQL.5432"
-    service = example / "app_service.py"
-    connect = "import socket; db = socket.socket(socket.AF_UNIX); db.connect('.s.PGSQL.5432')\n"
-    service.write_text(connect + service.read_text())
-    with socket.socket(socket.AF_UNIX) as database:
-        database.bind(str(path))
-        database.listen()
-        code, said = run("crosswind explore app.toml", example)
-    assert code == 64 and f"api calls {path}, which is not a role" in said and "load a dump" in said, said
 
 
 @pytest.mark.systems

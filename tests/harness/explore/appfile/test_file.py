@@ -47,13 +47,8 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
         ),
         (GOOD.replace('"postgres"', '"postgresql://me:hunter22@localhost/dev"'), "", "load a dump"),
         (GOOD.replace('"postgres"', '{ store = "postgres", host = "localhost" }'), "", "load a dump"),
-        (
-            GOOD.replace("serve", "DB=postgres://me:hunter22@localhost/dev serve"),
-            "",
-            "api.run: the postgres address",
-        ),
-        (GOOD.replace("$URL", "localhost:18000"), "", "commands.pay: localhost:18000 is not the copy"),
-        (GOOD, "-- curl 127.0.0.1:18000", "the command after --: 127.0.0.1:18000 is not the copy"),
+        (GOOD + 'may_reach = ["http://me:hunter22@search"]', "", "may_reach: expected a list of hosts"),
+        (GOOD + 'may_write = "app.toml/out"', "", "Not a directory; create it first"),
         (GOOD, "--seed=1 pay+buy", "pay+buy: expected a command of app.toml"),
         (GOOD, "--", "give either --record"),
         (GOOD, "--record -- true", "give either --record"),
@@ -110,6 +105,16 @@ def test_inherited_urls_lead_to_the_roles(tmp_path, monkeypatch):
 def test_names_hold_no_ids(target, body, name):
     request = Request("api", "POST", target, [("Content-Type", "application/json")], body.encode())
     assert request.name({"alice", "users"}) == name
+
+
+def test_redis_databases_booleans_and_allowed_servers_stay_as_they_are(tmp_path):
+    worker = 'roles.jobs = { run = "x", env = { ON = true } }'
+    (tmp_path / "app.toml").write_text(f'may_reach = "mq:5672"\nroles.db = "redis"\n{worker}')
+    (tmp_path / ".env").write_text("A='redis://:pw@localhost/2'\nB=redis://cache?db=13\nC=amqp://mq\n")
+    file = read(tmp_path / "app.toml")
+    env = roles.variables(file, {"db": Address("127.1.1.1:1")})
+    assert [*map(env.get, "ABC")] == ["redis://127.1.1.1:1/2", "redis://127.1.1.1:1/13", None]
+    assert file.services["jobs"].env == {"ON": "true"}
 
 
 def test_a_page_is_its_visible_text():

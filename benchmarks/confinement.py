@@ -1,0 +1,57 @@
+"""Measure what confinement costs: `python -m benchmarks.confinement` (a minute; nothing else should run).
+
+It explores examples/shop without its bug, in turn with and without confinement. The times include the start.
+Exits with 1 if confinement costs more than a tenth of the trials per second.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import statistics
+import sys
+import tempfile
+import time
+from contextlib import chdir, closing, redirect_stdout
+from dataclasses import replace
+from pathlib import Path
+
+from crosswind.harness.explore.appfile import roles
+from crosswind.harness.explore.appfile.confinement import Confinement
+from crosswind.harness.explore.appfile.file import read
+from crosswind.harness.explore.appfile.shell import Shell
+from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.api import explore_cases
+
+SHOP = Path(__file__).resolve().parents[1] / "examples" / "shop" / "app.toml"
+# The other faults wait for timeouts, which would hide the cost.
+FAULTS = "lose-request,lose-reply,crash"
+ROUNDS, MOST_COST = 3, 0.1
+
+
+def trials_per_s(*, is_confined: bool) -> float:
+    file, began_s = read(SHOP), time.monotonic()
+    with closing(Confinement(file, [], is_recorded=False)) as confinement, redirect_stdout(io.StringIO()):
+        used = confinement if is_confined else None
+        shell = Shell(file, used)
+        pay, rules = shell.action("pay"), replace(file.rules, prepare=shell.prepare)
+        system, cases = roles.system(file, "", used), [Case((pay,)), Case((pay, pay))]
+        result = explore_cases(
+            system, cases, rules, FAULTS, title="shop", command=str, seed=1, watch=confinement.watch
+        )
+    trials, took_s = sum(it.trials for it in result.cases), time.monotonic() - began_s
+    print(f"{'confined' if is_confined else 'plain':8}  {trials} trials in {took_s:.1f} s", flush=True)
+    return trials / took_s
+
+
+def main() -> int:
+    os.environ["FIXED"] = "True"
+    with tempfile.TemporaryDirectory() as reports, chdir(reports):
+        shares = [trials_per_s(is_confined=True) / trials_per_s(is_confined=False) for _ in range(ROUNDS)]
+    cost = 1 - statistics.median(shares)
+    print(f"confinement costs {cost:.1%} of the trials per second; the target is {MOST_COST:.0%}")
+    return int(cost > MOST_COST)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
