@@ -78,6 +78,7 @@ nav:
       - docs/rules.md
       - docs/network-faults.md
       - docs/stores.md
+      - docs/confinement.md
       - docs/alternatives.md
       - docs/found.md
       - docs/benchmarks/README.md

@@ -79,10 +79,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="exit with 2 if the search ends before each request that writes has had its likeliest trials",
     )
-    add = parser.add_argument_group("flags for a Compose file").add_argument
-    add("--may-reach", metavar="HOSTS", help="let services call these hosts outside the copy, in every trial")
+    add = parser.add_argument_group("flags for addresses").add_argument
     add(
-        "--no-keep-ports", action="store_true", help="leave the published ports alone; commands then use $URL"
+        "--may-reach",
+        metavar="HOSTS",
+        help="let programs call these hosts, HOST:PORTs or sockets, in every trial",
+    )
+    add(
+        "--no-keep-ports",
+        action="store_true",
+        help="leave a Compose file's published ports alone; commands then use $URL",
     )
     add = parser.add_argument_group("further flags").add_argument
     add(
@@ -124,14 +130,15 @@ def run(flags: argparse.Namespace) -> int:
     file = read(flags.file)
     known, baseline = [*file.rules.known, *flags.known], flags.baseline or file.rules.baseline
     file = replace(file, rules=replace(file.rules, known=known, baseline=baseline, accept=flags.accept))
-    of_compose = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
-    of_compose += ["--no-keep-ports"] if flags.no_keep_ports else []
+    of_reach = [f"--may-reach={flags.may_reach}"] if flags.may_reach else []
+    of_reach += ["--no-keep-ports"] if flags.no_keep_ports else []
+    may_reach = [*file.may_reach, *(flags.may_reach or "").replace(",", " ").split()]
+    file = replace(file, may_reach=may_reach)
     if file.compose:
-        may_reach = [*file.compose.may_reach, *(flags.may_reach or "").replace(",", " ").split()]
         keep_ports = file.compose.keep_ports and not flags.no_keep_ports
         file = replace(file, compose=replace(file.compose, may_reach=may_reach, keep_ports=keep_ports))
-    elif of_compose:
-        raise OptionError(f"{of_compose[0]} is only for a Compose file; leave it out")
+    elif flags.no_keep_ports:
+        raise OptionError("--no-keep-ports is only for a Compose file; leave it out")
     own = (
         "act",
         "file",
@@ -149,7 +156,7 @@ def run(flags: argparse.Namespace) -> int:
     }
 
     def repeat(case: Case) -> str:
-        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_compose
+        kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_reach
         kept += [f"--baseline={flags.baseline}"] if flags.baseline else []
         source = ["--", *command] if command else ["--record"] if flags.record else []
         return pasteable(shlex.join(["crosswind", "explore", str(flags.file), case.title, *kept, *source]))

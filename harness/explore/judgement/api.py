@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from crosswind.harness.adapters.system import misspelled
@@ -67,7 +66,6 @@ def explore_cases(
     command: Callable[[Case], str],
     seed: int | None = None,
     watch: Watch = SideEffects,
-    folder: Path | None = None,
     **options: Any,
 ) -> Judgement:
     """Explore cases for the command line, and print the summary. options: the fields of `Options`"""
