@@ -257,6 +257,7 @@ def _facts(request: _Request) -> Facts:
         "target": request.tap.link[1],
         "protocol": exchange.protocol,
         "label": exchange.title,
+        "statement": exchange.statement,
         "outcome": exchange.outcome or "",
         "state": request.state,
         "is_step": request.is_step,

@@ -21,10 +21,11 @@ asleep. At that point, each actor has its next step ready, has ended, or is wait
 from __future__ import annotations
 
 import itertools
+import re
 import string
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
@@ -94,6 +95,7 @@ class Trace:
     deadlock: a description of the deadlock, if any. longest_hold_s: the longest time that a request was held
     hit_at: the number of choices made before the last fault hit. is_lifted: whether a fault let the actors run freely
     idle: (node, request label) for the polls of workers that have no job
+    passed: (role, label) of the background statements that were not held
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -107,6 +109,7 @@ class Trace:
     hit_at: int | None = None
     is_lifted: bool = False
     idle: set[tuple[str, str]] = field(default_factory=set)
+    passed: set[tuple[str, str]] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,6 +122,7 @@ class Stage:
     alike: for each function, the position of the first identical function
     workers: the nodes without a port
     pause_s: how long a function, or a service that it calls, is known to pause between two requests
+    background: (role, statement) for what services send by themselves. These pass at once, and are no steps
     """
 
     advance: Callable[[list[int], bool, float], Facts]
@@ -129,6 +133,7 @@ class Stage:
     workers: Sequence[str]
     hide: Callable[[str], str]
     pause_s: float = 0.0
+    background: Collection[tuple[str, str]] = ()
 
 
 class Schedule:
@@ -156,6 +161,11 @@ class Schedule:
         self._joined: list[int] = []
         self._victim: tuple[Request, str] | None = None
         self._slept_s = 0.0
+        # The requests that an actor had under way at once.
+        self._parallel: dict[Request, None] = {}
+        # The numbers of the background's requests, and {connection: whether its transaction has an actor's step}.
+        self._passing: set[int] = set()
+        self._is_actors: dict[int, bool] = {}
         self.is_stopped = False
 
     def run(self) -> None:
@@ -176,6 +186,7 @@ class Schedule:
             else:  # for a sleeper, or for the server's verdict on a deadlock
                 self._settle(wait_s=_LOOK_S)
         self._note_deadlock()
+        self._note_parallel()
 
     # Choosing.
 
@@ -328,7 +339,7 @@ class Schedule:
         asking = [it for it in self._open.values() if it.actor == actor and not it.facts["one_way"]]
         beside = {it.facts["connection"] for it in asking if it.state == "held"}
         if request.state == "held" and len(beside) > 1:
-            self._doubt(f"{actor} had several requests under way at once, whose orders were not tried")
+            self._parallel |= dict.fromkeys(it for it in asking if it.state == "held")
         # A worker that gets a job may be faster than the reply to the function that gave it.
         may_wake = (
             bool(self._idle) and actor in self._functions and facts["protocol"] in ("redis", "postgres")
@@ -442,20 +453,42 @@ class Schedule:
         began_s, slept = time.monotonic(), bool(wait_s)
         while not self.is_stopped:
             said = self._stage.advance([*numbers], keep_reply, wait_s)
-            self._hear(said["steps"], slept=slept)
+            passing = [it for it in said["steps"] if self._is_background(it)]
+            self._hear([it for it in said["steps"] if it not in passing], slept=slept)
+            numbers, keep_reply = (
+                [it["number"] for it in passing if it["state"] in ("held", "answered")],
+                False,
+            )
             self.is_stopped |= said["lifted"]
             self._trace.is_lifted |= said["lifted"]
             if self._trace.hit_at is None and not said["armed"]:
                 self._trace.hit_at = len(self._trace.choices)
-            if said["quiet"]:
+            if said["quiet"] and not numbers:
                 return
-            numbers, wait_s = (), 0.0
+            wait_s = 0.0
             is_awaited = self._silent() or any(it.state == "sent" for it in self._open.values())
             if time.monotonic() - began_s > (BUSY_S if is_awaited else RESTLESS_S):
                 self._doubt("a thread did not come to rest, so the owners of steps are a guess")
                 return
 
     # Whose step it is.
+
+    def _is_background(self, facts: Facts) -> bool:
+        """Tell whether a request is a known background statement of a service, or ends a transaction of only such."""
+        number, connection, stage = facts["number"], facts["connection"], self._stage
+        is_new = facts["is_step"] and number not in self._open and number not in self._passing
+        if is_new and stage.background and facts["source"] not in stage.workers:
+            role = stage.roles.get(facts["source"], "")
+            if facts["label"].startswith(("COMMIT", "ROLLBACK")):
+                if not self._is_actors.pop(connection, True):
+                    self._passing.add(number)
+            elif (role, facts["statement"]) in stage.background:
+                self._passing.add(number)
+                self._is_actors.setdefault(connection, False)
+                self._trace.passed.add((role, stage.hide(facts["label"])))
+            else:
+                self._is_actors[connection] = True
+        return number in self._passing
 
     def _hear(self, steps: list[Facts], *, slept: bool) -> None:
         waits = {it["source"] for it in steps if not it["is_step"]}
@@ -542,8 +575,27 @@ class Schedule:
             if not any(it["label"] == victim.facts["label"] and it["outcome"] != "error" for it in own):
                 self._trace.deadlock = f"deadlock: {waits}; the server aborted {victim.actor}"
 
+    def _note_parallel(self) -> None:
+        """Record a gap for requests that an actor sent at once, unless they only read what no actor writes."""
+        writes = [it.facts for it in self._taken if it.facts["writes"]]
+        for request in self._parallel:
+            if not request.facts["harmless"] or any(_may_see(request.facts, it) for it in writes):
+                self._doubt(
+                    f"{request.actor} had several requests under way at once, whose orders were not tried"
+                )
+
     def _doubt(self, sentence: str) -> None:
         self._trace.doubts[sentence] = None
+
+
+def _may_see(read: Facts, write: Facts) -> bool:
+    """Tell whether a read may depend on a write. The label of SQL has one table, and its text also the joined ones."""
+    if read["target"] != write["target"]:
+        return False
+    if read["protocol"] not in ("postgres", "mysql") or not read["statement"]:
+        return True
+    tables = re.findall(r"(\w+)\W*(?:,|$)", write["label"].lower())
+    return not {*tables}.isdisjoint(re.findall(r"\w+", f"{read['label']} {read['statement']}".lower()))
 
 
 def _precedence(facts: Facts) -> tuple[bool, bool, str, str]:

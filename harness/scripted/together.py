@@ -88,6 +88,7 @@ class Together:
                     order.workers,
                     self.session.secrets.hide,
                     order.pause_s,
+                    order.background,
                 )
                 order.follow(stage)
             wait(started := [*map(start, range(len(functions)))])
@@ -120,6 +121,7 @@ class InOrder(Block):
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
         self.roles, self.workers = cluster.roles, list[str]()
         self.trace, self.pause_s = Trace(), 0.0
+        self.background: set[tuple[str, str]] = set()
         self._schedule: Schedule | None = None
         self._freed_at: int | None = None
         super().__init__(together.session, f"the order {order!r}")
@@ -157,6 +159,7 @@ class InOrder(Block):
             calls.pop(it["number"], None)
             name, _, outcome = it["label"].rpartition(" -> ")
             is_poll = outcome in NOTHING and (it["source"], name) in self.trace.idle
+            is_poll |= (self.roles.get(it["source"]), it.get("statement")) in self.background
             is_work = not (it["routine"] or it["harmless"] or is_poll)
             if is_work and it["source"] in self.roles and it["source"] not in calls.values():
                 role = self.roles[it["source"]]

@@ -1,4 +1,4 @@
-"""Says how much of its queue a search has tried."""
+"""Says how much of its queue a search has tried, and where its time went."""
 
 from __future__ import annotations
 
@@ -18,6 +18,12 @@ def extent(result: Exploration) -> str:
     if result.shard:
         parts.append(f"shard {result.shard}")
     return "; ".join(parts)
+
+
+def times(result: Exploration) -> str:
+    """Return where the time went, such as "trials 92 s, learning 31 s, resets 4 s"."""
+    parts = sorted(result.seconds_of.items(), key=lambda it: -it[1])
+    return ", ".join(f"{activity} {seconds:,.1f} s" for activity, seconds in parts)
 
 
 def _first_round(result: Exploration) -> str:

@@ -274,6 +274,8 @@ class Exploration:
     requires_first_round: bool = field(default=False, kw_only=True)
     # The time from the start to the end of the first round. It is an estimate if the search has ended before.
     first_round_s: float = field(default=0.0, kw_only=True)
+    # Where the time went, such as {"resets": 2.5}.
+    seconds_of: dict[str, float] = field(default_factory=dict, kw_only=True)
     # The part of the queue that this search has taken, such as "2/4".
     shard: str = field(default="", kw_only=True)
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 
 from crosswind.harness.explore.faults.points import Selection, name_of
 from crosswind.harness.explore.faults.source import Exchanges
 from crosswind.harness.explore.judgement.runner import SILENCES, CaseRunner
 from crosswind.harness.explore.running.attempt import Attempt
+from crosswind.harness.explore.running.background import statement_of
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import (
@@ -30,6 +32,7 @@ _SAME_CRASH = "a crash before a request leaves what a crash after the exchange b
 # A script that polls may have the same name when it takes a job, so more than the first is tried.
 _TIMER_TRIALS = 3
 _AT_A_TIMER = "an exchange that idle workers have too is tried only a few times"
+_UNPROMPTED = "the service also sends this without any request, and only some runs have it"
 _PATIENT = "the caller was seen to keep waiting on this link, while other requests were served"
 
 
@@ -41,7 +44,8 @@ class CasePlanner:
 
     def survey(self, selection: Selection) -> Exchanges:
         runner, result = self._runner, self._result
-        usual = [it.messages for it in runner.expected.runs_of(runner.expected.case.actions)[-2:]]
+        runs = [it.messages for it in runner.expected.runs_of(runner.expected.case.actions)]
+        usual = self._without_background(runs)[-2:]
         seen, idle = [it for run in usual for it in run], runner.bench.idle
         polls = {name_of(it) for it in (*seen, *idle) if it.is_repeat}
         points = selection.plan(usual, runner.cluster.immortal(), result.account, (), polls)
@@ -58,6 +62,23 @@ class CasePlanner:
             # A caller that does not give up on a hang does not on a late reply either, so the hangs come first.
             points = sorted((it for it in points if not why_not(it)), key=lambda it: it.fault == "late-reply")
         return Exchanges(points, usual, {name_of(it): it.is_repeat or it.routine for it in idle})
+
+    def _without_background(self, runs: Sequence[Sequence[Message]]) -> list[list[Message]]:
+        """Return the runs without the exchanges of a service's timers. A poll that finds a job in each run stays."""
+        cluster = self._runner.cluster
+        background = cluster.traffic.background.beside([runs])
+        services = {it.target for run in runs for it in run}
+        counts = [Counter(map(name_of, run)) for run in runs]
+        timers = {
+            it.exchange: f"{it.source} -> {it.target}: {it.label}"
+            for run in runs
+            for it in run
+            if it.side == "reply" and it.source in services and statement_of(it) in background
+            if not all(some[name_of(it)] for some in counts)
+        }
+        for name in timers.values():
+            self._result.account.leave_out(FAULTS, f"the faults at {name}", _UNPROMPTED, Effect.NONE)
+        return [[it for it in run if it.exchange not in timers] for run in runs]
 
     def later(self, selection: Selection) -> list[Point]:
         return []

@@ -34,7 +34,7 @@ class OrderedScenario(Scenario):
 
     trial: the value of CROSSWIND_TRIAL. single: the order and the fault that CROSSWIND_TRIAL names
     traces: the traces of the scenario's runs, kept until the caller clears the list
-    pause_s: how long an actor is known to pause between two requests
+    pause_s, background: as in `Stage`; what runs without an order have shown
     """
 
     def __init__(self, function: Callable[..., object], timeout_s: float, trial: str = "") -> None:
@@ -42,7 +42,7 @@ class OrderedScenario(Scenario):
         self.trial, self.single = trial, single_trial(trial)
         self.order: str | None = ""
         self.traces: list[Trace] = []
-        self.pause_s = 0.0
+        self.pause_s, self.background = 0.0, set[tuple[str, str]]()
 
     def run(self, app: object, unblock: Callable[[], object] = bool, *, key: str = "") -> None:
         if self.order is None:
@@ -51,7 +51,7 @@ class OrderedScenario(Scenario):
             return
         assert isinstance(app, App)
         block, has_returned = app.in_order(self.order), False
-        block.pause_s = self.pause_s
+        block.pause_s, block.background = self.pause_s, self.background
         self.traces.append(block.trace)
 
         def free() -> None:

@@ -198,6 +198,10 @@ class RaceSource:
         made = attempt(self._runner, plan)
         self._spent_s += made.seconds
         describe_order(made.trial, made.trace)
+        made.trial.excused += [
+            f"{role} also sends {label} without any request, so no order of a race holds it"
+            for role, label in sorted(made.trace.passed)
+        ]
         if made.trace.has_polls:
             self._result.account.leave_out(BLIND_SPOTS, _POLLS, _POLLS, Effect.NONE)
         if plan.point:  # the fault changes the steps, so only the planned order names the trial

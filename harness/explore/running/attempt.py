@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from crosswind.harness.explore.running.cluster import Cluster
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.scripted.schedule import Trace
 from crosswind.reports.exploration.result import Message, Outcome, Point, Trial
 
@@ -111,6 +112,7 @@ def attempt(runner: TrialRunner, plan: Plan) -> Attempt:
     return made
 
 
+@timed("trials")
 def watched(run: Callable[[], Attempt]) -> Attempt:
     """Make an attempt, and measure its time and the stalls of the machine."""
     began_s = time.monotonic()

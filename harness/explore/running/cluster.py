@@ -10,6 +10,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.running.evidence import log_lines
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.scripted import App
 from crosswind.harness.scripted.blocks import Block
@@ -39,6 +40,7 @@ class Cluster:
         self.labels: dict[str, str] = {}
         self.strangers: dict[Pair, None] = {}
 
+    @timed("starts")
     def start(self) -> None:
         """Replace the current copy, if there is one, by a fresh one."""
         self.end()

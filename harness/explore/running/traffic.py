@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import asdict
 
 from crosswind.clusters.proxies.polls import Polls
+from crosswind.harness.explore.running.background import Background
 from crosswind.harness.scripted import App
 from crosswind.reports.exploration.result import Message
 
@@ -19,7 +20,7 @@ class Traffic:
 
     def __init__(self, app: App, hide: Callable[[str], str], labels: dict[str, str]) -> None:
         self._app, self._hide, self._labels = app, hide, labels
-        self.overflowed = False
+        self.overflowed, self.background = False, Background()
         # The index of the first record that has not been read.
         self._cursor = 0
         self.begin()
@@ -28,6 +29,8 @@ class Traffic:
         """Begin a new run, and discard all earlier exchanges."""
         if earlier := self._app.exchanges(self._cursor):
             self._cursor = earlier[-1].index + 1
+            self.background.watch(earlier, self._app.roles)
+        self.background.end_run()
         self.messages: list[Message] = []
         self._zero_s: float | None = None
         self._polls = Polls()
@@ -41,6 +44,7 @@ class Traffic:
             return []
         self.overflowed |= records[0].index > self._cursor
         self._cursor = records[-1].index + 1
+        self.background.watch(records, roles)
         if self._zero_s is None:
             self._zero_s = records[0].time_s
         shown = {label: self._hide(label) for label in {it.label for it in records}}

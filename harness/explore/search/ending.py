@@ -10,6 +10,7 @@ from pathlib import Path
 
 from crosswind.clusters.user.decryption import NotDecrypted
 from crosswind.harness.defaults import SESSION
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.search.stopping import AT_CTRL_C, Limits, Stopped, note_stop
 from crosswind.harness.scripted import Crashed, NoEffect
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
@@ -40,7 +41,8 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
     """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     try:
-        yield
+        with timed("the rest", result.seconds_of):
+            yield
     except NotDecrypted as error:
         raise error.with_traceback(None) from None
     finally:

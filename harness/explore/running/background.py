@@ -1,0 +1,59 @@
+"""Learns which statements a service sends by itself, as from a timer, and not for a request."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+
+from crosswind.harness.scripted.at_exchange import Seen
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.result import Message
+
+# The role that sends a statement, and its text without values.
+Statement = tuple[str, str]
+
+
+def statement_of(message: Message) -> Statement:
+    return message.source, message.statement
+
+
+class Background:
+    """Watches all exchanges of a cluster, also those between two runs."""
+
+    def __init__(self) -> None:
+        self._in_flight: set[int] = set()
+        self._unprompted: set[Statement] = set()
+
+    def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
+        for it in records:
+            if it.source == CLIENT and it.side == "request" and not it.one_way:
+                self._in_flight.add(it.number)
+            elif it.source == CLIENT:
+                self._in_flight.discard(it.number)
+            elif not self._in_flight and _is_work(it):
+                self._unprompted.add((roles.get(it.source, it.source), it.statement))
+
+    def end_run(self) -> None:
+        """Forget the requests that a fault has left without a reply."""
+        self._in_flight.clear()
+
+    def beside(self, actions: Iterable[Sequence[Sequence[Message]]]) -> set[Statement]:
+        """Return the statements that are no part of some actions. actions: the runs of each, without faults
+
+        Such a statement has come while no request was in flight. But it is an action's own if each run of that action
+        has it: if it has changed something in each, or if each has it equally often. A timer may send the same text.
+        """
+        own = set[Statement]()
+        for runs in actions:
+            counts = [Counter(statement_of(it) for it in run if _is_work(it)) for run in runs]
+            writes = [
+                {statement_of(it) for it in run if it.side == "reply" and not it.harmless} for run in runs
+            ]
+            own |= {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
+            own |= set.intersection(*writes)
+        return self._unprompted - own
+
+
+def _is_work(it: Seen | Message) -> bool:
+    is_end = it.label.startswith(("COMMIT", "ROLLBACK"))
+    return it.side == "request" and bool(it.statement) and not (it.routine or is_end)
