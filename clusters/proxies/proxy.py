@@ -80,7 +80,7 @@ class Connection:
         self._forward = self._flow(there, client, "request")
         self._forward.hold = messages_only(there.cut)
         self._backward: Flow | None = None
-        self.tap: Tap | None = None  # decides what passes
+        self._tap: Tap | None = None
         self._early = b""  # what the tap has answered before the server accepted
         self._opening = Opening(source_host) if source_host else None
         self._on_refused = on_refused
@@ -91,6 +91,15 @@ class Connection:
                 link.held_connections += counted and link.cut is not None
         else:
             self._dial()
+
+    @property
+    def tap(self) -> Tap | None:
+        """Return the tap, which decides what passes."""
+        return self._tap
+
+    @tap.setter
+    def tap(self, tap: Tap) -> None:
+        self._tap, tap.caller_port = tap, lambda: int(self._client.getpeername()[1])
 
     def _flow(self, link: Link, source: socket.socket, side: Side) -> Flow:
         flow: Flow = Flow(

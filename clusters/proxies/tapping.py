@@ -120,5 +120,17 @@ class Tapping:
     async def release_trap(self, number: int) -> None:
         self._traps[number].release()
 
+    async def take_stacks(self, test: int) -> Facts:
+        """Log the sender's stack with each request from now on. Return {"unhooked": the nodes that need a hook}."""
+        from crosswind.clusters.proxies.stacks.senders import Senders
+
+        senders = Senders(self._groups, test)
+        self._taps.take_stack = senders.note
+        return {"unhooked": senders.wake_hooks()}
+
+    def _groups(self) -> dict[int, str]:
+        """Return {pid: node} for the first process of each running node."""
+        raise NotImplementedError
+
     async def exchanges(self, since: int) -> Facts:
         return {"page": self._taps.page(since), "logged": self._taps.logged}

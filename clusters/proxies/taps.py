@@ -194,6 +194,7 @@ class Taps:
     listeners: functions that are called with each request and reply
     open:      the taps of the open connections whose exchanges are parsed
     asked:     {caller: its last request}
+    take_stack: if set, it is called with each request before that is forwarded
     """
 
     def __init__(self, kill: Callable[[str], None], *, naming: bool) -> None:
@@ -206,6 +207,7 @@ class Taps:
         self.open: dict[Tap, None] = {}
         self.asked: dict[str, Exchange] = {}
         self.gate: Holder | None = None
+        self.take_stack: Callable[[Tap, Exchange], None] | None = None
         self.logged = 0
         self._plain: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
         self._log: deque[Facts] = deque(maxlen=KEPT)
@@ -342,6 +344,9 @@ class Tap:
         self._late: _LateReply | None = None
         self._after_reply: Fate | None = None
         self._watcher = None
+        # These tell which socket has sent a request, and with which of its writes.
+        self.caller_port: Callable[[], int] = int
+        self.sent_bytes = 0
         self.opening: list[Exchange] = []
         self.asked: Exchange | None = None
         if taps.naming:
@@ -373,6 +378,10 @@ class Tap:
             return data, None
         pieces = self._buffer(self._watcher.sent(data)) if side == "request" else self._watcher.replied(data)
         self._waiting[side] += pieces
+        for piece in pieces if side == "request" else ():
+            self.sent_bytes += len(piece.data)
+            if piece.names and self._taps.take_stack:
+                self._taps.take_stack(self, piece.exchange)
         for exchange in (it.exchange for it in pieces if it.names):
             self.asked = exchange if side == "request" else self.asked
             if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 
@@ -46,3 +47,32 @@ class Statement:
     place: Frame | None = None
     remark: str = ""
     stack: tuple[Frame, ...] = ()
+
+    @property
+    def commits(self) -> bool:
+        """Tell whether it commits a transaction that has written."""
+        return self.name.startswith("COMMIT") and not self.name.startswith(
+            ("COMMIT of nothing", "COMMIT of SELECT")
+        )
+
+    @property
+    def table(self) -> str:
+        """Return its table, the prefix of its key in Redis, or else its server."""
+        if self.protocol in ("postgres", "mysql", "mongodb"):
+            return re.split("[ .]", self.name.partition(",")[0])[-1]
+        return self.text.split()[-1] if self.protocol == "redis" else self.target
+
+    def reads_what(self, write: Statement) -> bool:
+        """Tell whether it reads the table of a write, without locking it."""
+        if (
+            self.writes
+            or self.target != write.target
+            or re.search(r"(?i)^COMMIT| FOR (UPDATE|SHARE)", self.text)
+        ):
+            return False
+        return self.table == write.table or write.table in re.findall(r"\w+", self.text)
+
+    @property
+    def where(self) -> str:
+        """Return its place, or "line unknown" if that was looked for in vain."""
+        return str(self.place) if self.place else "line unknown" if self.remark else ""

@@ -1,0 +1,87 @@
+"""What Linux tells about a running process. Methods raise OSError if it has ended, or may not be read."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import struct
+from collections.abc import Iterator
+from functools import cached_property
+from pathlib import Path
+
+# File, line and function of each call, the innermost first.
+Stack = list[tuple[str, int, str]]
+# The numbers of the system calls that wait for one descriptor, such as recvfrom, and those of poll and ppoll.
+_READS, _POLLS = {
+    "x86_64": ((0, 19, 45, 47), (7, 271)),
+    "aarch64": ((63, 65, 207, 212), (73,)),
+}.get(os.uname().machine, ((), ()))
+_RUNTIME = re.compile(r"/(?:lib|mod_)?(jvm|php|python|ruby|node)(?:js|-?fpm|-cgi|[-.\d]|so)*$", re.MULTILINE)
+
+
+class NoStack(Exception):
+    """The sender's stack cannot be taken. The message tells the user why."""
+
+
+class Process:
+    def __init__(self, pid: int) -> None:
+        self.pid, self.path = pid, Path(f"/proc/{pid}")
+
+    @cached_property
+    def runtime(self) -> str:
+        """Return "jvm", "php", "python", "ruby" or "node", or "" for any other program."""
+        found = _RUNTIME.search((self.path / "maps").read_text(errors="replace"))
+        return found[1] if found else ""
+
+    def status(self, key: str, thread: int = 0) -> str:
+        """Return the last word of a line of the status. That of NSpid is the id within a container."""
+        text = (self.path / f"task/{thread or self.pid}/status").read_text(errors="replace")
+        return text.partition(f"\n{key}:")[2].partition("\n")[0].split()[-1]
+
+    def files(self) -> dict[int, str]:
+        """Return {descriptor: what it refers to}, which is empty if the process cannot be read."""
+        found = {}
+        with contextlib.suppress(OSError):
+            for link in (self.path / "fd").iterdir():
+                with contextlib.suppress(OSError):
+                    found[int(link.name)] = str(link.readlink())
+        return found
+
+    def tcp_ports(self) -> dict[str, int]:
+        """Return {a socket as `files` names it: its local port} for the process's network namespace."""
+        rows = (line.split() for it in self.path.glob("net/tcp*") for line in it.read_text().splitlines()[1:])
+        return {f"socket:[{it[9]}]": int(it[1].partition(":")[2], 16) for it in rows}
+
+    def reader_of(self, descriptors: list[int]) -> int:
+        """Return the id, as the process knows it, of the thread that waits for just this socket, or else 0."""
+        for task in (self.path / "task").iterdir():
+            with contextlib.suppress(OSError, ValueError):  # it has ended, or it is running
+                call, first, count = (int(it, 0) for it in (task / "syscall").read_text().split()[:3])
+                # A runtime may add a descriptor by which it interrupts the wait.
+                is_poll = call in _POLLS and count in (1, 2)
+                if (call in _READS or is_poll) and (
+                    self.read("i", first)[0] if is_poll else first
+                ) in descriptors:
+                    return int(self.status("NSpid", int(task.name)))
+        return 0
+
+    def bytes_at(self, address: int, size: int) -> bytes:
+        with (self.path / "mem").open("rb", buffering=0) as memory:
+            return os.pread(memory.fileno(), size, address % 2**62)
+
+    def read(self, layout: str, address: int) -> tuple[int, ...]:
+        """Return the numbers at an address. layout: a format of `struct`"""
+        size = struct.calcsize(f"={layout}")
+        return struct.unpack(f"={layout}", self.bytes_at(address, size).ljust(size, b"\0"))
+
+    def variables(self, pattern: str) -> Iterator[tuple[int, bytes]]:
+        """Yield the address and the content of the global variables of the loaded files that match a pattern."""
+        before = ""
+        for line in (self.path / "maps").read_text(errors="replace").splitlines():
+            span, mode, _, _, _, name = f"{line} $".split(maxsplit=5)
+            name, (start, end) = name[:-1].strip(), (int(it, 16) for it in span.split("-"))
+            # The variables that start as zero follow the file, without a name.
+            if mode.startswith("rw") and re.search(pattern, name or before):
+                yield start, self.bytes_at(start, min(end - start, 2**24))
+            before = name

@@ -1,0 +1,157 @@
+"""Finds the process and the thread that have sent a request, and asks their runtime for the stack."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import linecache
+import socket
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from crosswind.clusters.machine import namespaces, process_tree
+from crosswind.clusters.proxies.exchanges.exchange import Exchange
+from crosswind.clusters.proxies.listeners import CLIENT
+from crosswind.clusters.proxies.stacks import go, jvm, php
+from crosswind.clusters.proxies.stacks.process import NoStack, Process, Stack
+from crosswind.clusters.proxies.taps import Tap
+
+_HOOKED = ("python", "ruby", "node")
+# With other protocols, the thread that reads a connection often serves several senders.
+_PROTOCOLS = ("postgres", "mysql", "redis", "http", "mongodb")
+# How long a sender may take to begin its wait, and a hook to answer.
+_WAITS_WITHIN_S, _ANSWERS_WITHIN_S = 0.4, 3.0
+# After so many misses in a row a link is left alone, since each miss delays the trial.
+_MOST_MISSES = 4
+_NOBODY_WAITS = "no single thread or task was seen to wait for its reply"
+
+
+class Senders:
+    """Takes the stacks of a cluster's requests. It blocks the proxies meanwhile, which is what holds the request.
+
+    roots: returns {a node's first process: the node}. test: the test's process, or 0 if its stacks are not wanted
+    """
+
+    def __init__(self, roots: Callable[[], Mapping[int, str]], test: int) -> None:
+        self._roots, self._test = roots, test
+        self._owners: dict[Tap, tuple[Process, list[int]]] = {}
+        self._misses: Counter[tuple[str, str]] = Counter()
+
+    def wake_hooks(self) -> list[str]:
+        """Tell the hooks to begin, and return the nodes that lack one."""
+        unhooked = set()
+        for node in self._roots().values():
+            for process in self._processes(node):
+                try:
+                    if process.runtime in _HOOKED and _may_send(process):
+                        _ask_hook(process, 0, 0, 0, 0)
+                except NoStack:
+                    unhooked.add(node)
+                except (OSError, ValueError):
+                    continue
+        return sorted(unhooked)
+
+    def note(self, tap: Tap, exchange: Exchange) -> None:
+        """Set the exchange's `stack`: a list of [file, line, function, code], or a text that says why it has none."""
+        if (exchange.routine and not exchange.statement) or (tap.link[0] == CLIENT and not self._test):
+            return
+        try:
+            if (
+                exchange.protocol not in _PROTOCOLS
+                or exchange.one_way
+                or self._misses[tap.link] >= _MOST_MISSES
+            ):
+                raise NoStack(_NOBODY_WAITS)
+            if tap not in self._owners:
+                self._owners[tap] = self._owner(tap)
+            process, descriptors = self._owners[tap]
+            frames = self._await_stack(tap, process, descriptors)[:200]
+            exchange.stack = json.dumps([(*it, _code(process, *it[:2])) for it in frames])
+        except NoStack as reason:
+            exchange.stack = json.dumps(str(reason))
+        except Exception as error:  # the request must pass all the same
+            self._misses[tap.link] += 1
+            exchange.stack = json.dumps(f"its process could not be read ({type(error).__name__})")
+
+    def _processes(self, node: str) -> list[Process]:
+        if node == CLIENT:
+            return [Process(self._test)]
+        roots = [pid for pid, name in self._roots().items() if name == node]
+        return [Process(pid) for root in roots for pid in (root, *process_tree.descendants(root))]
+
+    def _owner(self, tap: Tap) -> tuple[Process, list[int]]:
+        """Return the process that has the caller's end of a connection, and its descriptors for that."""
+        files = {it: found for it in self._processes(tap.link[0]) if (found := it.files())}
+        ports, port = [*files][-1].tcp_ports() if files else {}, tap.caller_port()
+        ends = {it: [fd for fd, name in files[it].items() if ports.get(name) == port] for it in files}
+        # Connections to different servers may share a port.
+        is_clear = len({files[it][fd] for it in ends for fd in ends[it]}) == 1
+        owners = [(it, fds) for it, fds in ends.items() if fds]
+        if owners[1:]:  # a forked worker has inherited the connection
+            owners = [(it, fds) for it, fds in owners if it.reader_of(fds)]
+        if not is_clear or len(owners) != 1:
+            raise NoStack("the process that sent it was not found")
+        return owners[0]
+
+    def _await_stack(self, tap: Tap, process: Process, descriptors: list[int]) -> Stack:
+        until_s = time.monotonic() + _WAITS_WITHIN_S
+        while True:
+            is_last = time.monotonic() > until_s
+            if frames := _stack(tap, process, descriptors):
+                del self._misses[tap.link]
+                return frames
+            if is_last:
+                self._misses[tap.link] += 1
+                raise NoStack(_NOBODY_WAITS)
+            time.sleep(0.003)
+
+
+def _stack(tap: Tap, process: Process, descriptors: list[int]) -> Stack:
+    """Return the sender's stack, which is empty if the sender does not wait yet."""
+    if not process.runtime:
+        return go.stack(process, descriptors[0])
+    thread = process.reader_of(descriptors)
+    if process.runtime in _HOOKED:
+        return _ask_hook(process, thread, descriptors[0], tap.caller_port(), tap.sent_bytes)
+    if not thread:
+        return []
+    return jvm.stack(process, thread) if process.runtime == "jvm" else php.stack(process)
+
+
+def _may_send(process: Process) -> bool:
+    """Tell a program from a launcher, which has children and no TCP socket."""
+    return not process_tree.descendants(process.pid) or bool(
+        process.tcp_ports().keys() & process.files().values()
+    )
+
+
+def _ask_hook(process: Process, thread: int, descriptor: int, port: int, sent_bytes: int) -> Stack:
+    with _socket_beside(process) as connection, connection.makefile("rb") as reply:
+        connection.settimeout(_ANSWERS_WITHIN_S)
+        # Some releases of Node pad an abstract name, so it has the full length.
+        if connection.connect_ex(f"\0crosswind-stacks-{process.status('NSpid')}".ljust(108, "-")):
+            raise NoStack("no hook was loaded; let the command keep PYTHONPATH, NODE_OPTIONS and RUBYOPT")
+        connection.sendall(f"{thread} {descriptor} {port} {sent_bytes}\n".encode())
+        rows = [line.split("\t") for line in reply.read().decode(errors="replace").splitlines()]
+    if rows == [["ambiguous"]]:
+        raise NoStack("it is ambiguous, since the driver sent it from a queue")
+    return [(file, int(line), function) for file, line, function in rows]
+
+
+def _socket_beside(process: Process) -> socket.socket:
+    """Return a Unix socket in the network namespace of a process."""
+    own, other = Path("/proc/self/ns/net"), process.path / "ns/net"
+    with contextlib.ExitStack() as back:
+        if not own.samefile(other):
+            home = back.enter_context(own.open("rb"))
+            namespaces.join(str(other))
+            back.callback(namespaces.join, f"/proc/self/fd/{home.fileno()}")
+        return socket.socket(socket.AF_UNIX)
+
+
+def _code(process: Process, file: str, line: int) -> str:
+    """Return the text of a line, or "" for a minified one. A cut could leave part of a secret that nothing hides."""
+    text = linecache.getline(f"{process.path}/root{file}", line).strip() if file.startswith("/") else ""
+    return text if len(text) < 1_000 else ""

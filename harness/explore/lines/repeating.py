@@ -1,0 +1,105 @@
+"""Repeats failed trials on a cluster that logs the stack of each request."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from crosswind.clusters.proxies.stacks.hooks import sitecustomize
+from crosswind.clusters.user.backends.local import SystemCluster
+from crosswind.clusters.user.backends.stack import StackCluster
+from crosswind.harness.explore.lines.places import Places
+from crosswind.harness.scripted import App
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.excerpt import excerpt_of, statements_of
+from crosswind.reports.exploration.result import Trial
+
+# No repetition begins after this time.
+WITHIN_S = 45.0
+
+
+def locate(
+    trials: Sequence[Trial],
+    running: Callable[[], App],
+    repeat: Callable[[Trial], Trial],
+    *,
+    folder: Path | None = None,
+    of_test: bool = False,
+    within_s: float = WITHIN_S,
+) -> None:
+    """Set the `excerpt` of each failed trial. A statement whose line is not found says why, and nothing is raised.
+
+    running: returns the cluster on which `repeat` will run a trial. Its roles keep their hooks, so judge no more on it
+    folder:  the user's project. of_test: whether the client is the user's code, in this process
+    """
+    places, until_s = Places(folder or Path.cwd()), time.monotonic() + within_s
+    trials = [it for it in trials if excerpt_of(it)]
+    hooks = _Hooks({it.source for trial in trials for it in trial.messages}, of_test=of_test)
+    for trial in trials:
+        excerpt, reason = excerpt_of(trial), f"the {within_s:g} s for finding lines were used up"
+        try:
+            # The first run after a restart may have more statements, which shifts the order or the fault.
+            for _ in range(3):
+                if time.monotonic() > until_s:
+                    break
+                hooks.prepare(running())
+                again, reason = repeat(trial), "the trial went another way when it was repeated"
+                if _is_alike(trial, again):
+                    excerpt = places.with_stacks(replace(again, finding=trial.finding))
+                    reason = "no stack was taken"
+                    break
+        except Exception as error:  # the verdict stands, whatever happens here
+            reason = f"the trial could not be repeated ({type(error).__name__})"
+        trial.excerpt = [it if it.stack or it.remark else replace(it, remark=reason) for it in excerpt]
+    for trial in trials:  # only all stacks together show which functions merely pass statements on
+        trial.excerpt = [*map(places.with_place, trial.excerpt)]
+
+
+def _is_alike(first: Trial, again: Trial) -> bool:
+    """Tell whether a repetition has the same failure, or else the same statements."""
+    if first.finding and again.finding and {*first.finding.names} & {*again.finding.names}:
+        return True
+    if not first.finding and again.error and again.where == first.where:
+        return True
+    before, now = ([replace(it, exchange=0) for it in statements_of(trial)] for trial in (first, again))
+    return before == now
+
+
+class _Hooks:
+    """Makes clusters take stacks. Each calling role that needs a hook is restarted once."""
+
+    def __init__(self, roles: set[str], *, of_test: bool) -> None:
+        self._roles, self._of_test = roles, of_test and CLIENT in roles
+        self._prepared: App | None = None
+
+    def prepare(self, app: App) -> None:
+        cluster, do = app._session.cluster, app._session.loop.do
+        assert isinstance(cluster, SystemCluster) and cluster.traps
+        # A supervisor in a container may be on another machine than the test.
+        if of_test := self._of_test and not isinstance(cluster, StackCluster):
+            sitecustomize.listen()
+        app.settle()
+        unhooked = do(cluster.traps.take_stacks(of_test=of_test))
+        if app is not self._prepared and (
+            nodes := [it for it in unhooked if app.roles.get(it) in self._roles]
+        ):
+            self._prepared = app
+            with app.killed(*nodes):
+                for node in nodes:
+                    do(cluster.preload(node, Path(sitecustomize.__file__).resolve().parent, _variables))
+            do(cluster.traps.take_stacks(of_test=of_test))
+
+
+def _variables(env: Mapping[str, str], hooks: str) -> dict[str, str]:
+    """Return the variables that load the hooks from a folder, in addition to what the user's values load."""
+    script = json.dumps(f"{hooks}/stacks.cjs", ensure_ascii=False)
+    added = {
+        "PYTHONPATH": (hooks, ":"),
+        "RUBYLIB": (hooks, ":"),
+        "RUBYOPT": ("-rcrosswind_stacks", " "),
+        "NODE_OPTIONS": (f"--enable-source-maps --require {script}", " "),
+    }
+    return {name: gap.join(filter(None, (value, env.get(name)))) for name, (value, gap) in added.items()}
