@@ -57,6 +57,13 @@ _Scenario = Callable[[App, str], object]
 _Disks = AbstractContextManager[NewSubject]
 
 
+class _Default(float):
+    """A time that the caller did not give. A judgement by the stores has other defaults."""
+
+
+_WATCH_S, _TIMEOUT_S, _LATE_S, _RECOVER_S = map(_Default, (WATCH_S, 60.0, LATE_S, RECOVER_S))
+
+
 class ExplorationFailed(AssertionError):
     """Raised by `explore` unless it passes.
 
@@ -90,15 +97,15 @@ def explore(
     skip: str | re.Pattern[str] = "",
     allow_gaps: bool | str | Sequence[str] = False,
     repeats: int = 10,
-    watch_s: float | None = None,
-    timeout_s: float | None = None,
+    watch_s: float = _WATCH_S,
+    timeout_s: float = _TIMEOUT_S,
     seed: int | None = None,
     network: str | None = None,
     crash_states: int | None = None,
     depth: int = 1,
     budget_s: float | None = None,
-    late_s: float | None = None,
-    recover_s: float | None = None,
+    late_s: float = _LATE_S,
+    recover_s: float = _RECOVER_S,
     decrypt: str | Sequence[str] = (),
     switches: int = 2,
     fail_fast: bool | None = None,
@@ -131,14 +138,14 @@ def explore(
     allow_gaps: pass, with a warning, although some traffic could not be named or hit: on these links,
                 such as "api -> db", or with True anywhere
     repeats:    how many exchanges of one name to try, if a run has several
-    watch_s:    how long to watch for more exchanges after the scenario has returned; by default 0.5 s
-    timeout_s:  how long one run of the scenario may take; by default 60 s, or with `judge` that of the rules
+    watch_s:    how long to watch for more exchanges after the scenario has returned
+    timeout_s:  how long one run of the scenario may take; with `judge`, by default that of the rules
     seed, network, decrypt: as for `crosswind.start`
     depth:      2 adds a second fault at each exchange of the recovery from the first, for at most budget_s
     budget_s:   how long to try second faults, by default 300 s; or orders, by default 60 s
     switches:   how often an order of "race" may stop an actor that could go on
-    late_s:     how long late-reply waits for the caller to give up; by default 15 s, and at most half of timeout_s
-    recover_s:  how long a regular exchange may stay away after a fault, by default 10 s;
+    late_s:     how long late-reply waits for the caller to give up; at most half of timeout_s
+    recover_s:  how long a regular exchange may stay away after a fault;
                 with `judge`, how long the scenario may keep failing, by default 5 s
     crash_states: how many states of one power failure to try; by default 200, or 30 for servers
     fail_fast:  end at the first confirmed failure; by default, if pytest runs with -x
@@ -154,9 +161,10 @@ def explore(
     try:
         options = Options(
             seed=seed, only=only, skip=skip, allow_gaps=allow_gaps, repeats=repeats, depth=depth, switches=switches,
-            network=network, decrypt=decrypt, budget_s=budget_s, time_limit_s=time_limit_s, watch_s=watch_s,
-            timeout_s=timeout_s, late_s=late_s, recover_s=recover_s, fail_fast=fail_fast, jobs=jobs, shard=shard,
-            require_first_round=require_first_round,
+            network=network, decrypt=decrypt, budget_s=budget_s, time_limit_s=time_limit_s, fail_fast=fail_fast,
+            watch_s=_given("watch_s", watch_s), timeout_s=_given("timeout_s", timeout_s),
+            late_s=_given("late_s", late_s), recover_s=_given("recover_s", recover_s),
+            jobs=jobs, shard=shard, require_first_round=require_first_round,
         )  # fmt: skip
     except PlanError as error:
         raise error.with_traceback(None) from None
@@ -182,7 +190,8 @@ def explore(
     on_disk, trial = check is not None, options.trial
     names = fault_names(([*AT_DISK] if on_disk else "lose-reply,crash") if faults is None else faults)
     others, is_race = [it for it in names if it != RACE], RACE in names
-    watch_s, timeout_s, limits = watch_s or WATCH_S, timeout_s or 60.0, limits_of(fail_fast, time_limit_s)
+    watch_s, timeout_s, late_s, recover_s = map(float, (watch_s, timeout_s, late_s, recover_s))
+    limits = limits_of(fail_fast, time_limit_s)
     try:
         _check_combination(options, on_disk=on_disk, is_race=is_race, has_faults=bool(others))
         chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
@@ -194,9 +203,9 @@ def explore(
                 "disk calls are explored only in local roles; for a Compose file, leave `check` out"
             )
         decrypted = [" -> ".join(link) for link in links_to_decrypt(decrypt, described)]
-        hide, late_s = Secrets(described).hide, min(late_s or LATE_S, timeout_s / 2)
+        hide, late_s = Secrets(described).hide, min(late_s, timeout_s / 2)
         new_app = partial(start, system, seed=seed, network=network_of(described, network), decrypt=decrypted)
-        runner = Runner(new_app, run, watch_s, late_s, recover_s or RECOVER_S)
+        runner = Runner(new_app, run, watch_s, late_s, recover_s)
         if isinstance(run, OrderedScenario):
             search: _Search = partial(search_races, runner, run, options)
         elif on_disk:
@@ -221,7 +230,7 @@ def explore(
         allowed_links=allowed_links,
         decrypted=decrypted,
         network=network_of(described, None),
-        late_s=late_s,
+        late_s=_given("late_s", late_s),
         switches=switches if is_race else None,
     )
     if why_one and job_count > 1:
@@ -234,6 +243,13 @@ def explore(
     ):
         search_within(limits, partial(search, result, progress, chosen), result, runner.close)
     return _announce(result, hide(summary(result)))
+
+
+def _given(name: str, seconds: float | None) -> float | None:
+    """Return a time if the caller gave it. Raises PlanError for None, by which the caller may mean "no limit"."""
+    if seconds is None:
+        raise PlanError(f"{name}=None: expected a number of seconds above 0")
+    return None if isinstance(seconds, _Default) else seconds
 
 
 def _why_one_job(system: Any, is_other_search: bool) -> str:

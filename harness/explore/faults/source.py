@@ -9,6 +9,7 @@ Trials that pass share one cluster. No trial depends on another, so trials can r
 from __future__ import annotations
 
 import itertools
+import time
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -124,8 +125,10 @@ class FaultSource:
             self._exchanges = self._planner.survey(selection)
             points = self._exchanges.points
         elif selection.is_single or not (points := self._planner.later(selection)):
+            began_s = time.monotonic()
             self._has_planned_all, pairs = True, [*self._pairs()]
             self._add(pairs, ((Round.LAST, it) for it in pairs))
+            self._pairs_s = time.monotonic() - began_s
             return
         seen = [it for run in self._exchanges.usual for it in run]
         rounds = in_rounds(points, seen, self._exchanges.timers, self._options.draws(result.scenario))

@@ -1,0 +1,71 @@
+"""Statements that a service sends by itself, and reads that it sends at once."""
+
+from collections import deque
+from dataclasses import replace
+
+import pytest
+
+from crosswind.harness.explore.running.background import Background
+from crosswind.harness.scripted.at_exchange import Seen
+from crosswind.harness.scripted.schedule import Schedule, Stage, Trace
+from crosswind.reports.exploration.result import Message
+from tests.harness.explore.test_orders import Simulated
+
+
+def run(*statements):
+    asked = [Message(0, "api", "db", "request", it, 0, "", False, None, statement=it) for it in statements]
+    return asked + [replace(it, side="reply", harmless="read" in it.label) for it in asked]
+
+
+def test_only_what_comes_between_requests_and_is_no_part_of_each_run_is_background():
+    def seen(source, side, text=""):
+        return Seen(0, 0, source, "db", side, text, 1, "", False, None, statement=text)
+
+    background = Background()
+    background.watch(
+        [seen("client", "request"), seen("api", "request", "by chance"), seen("client", "reply")], {}
+    )
+    background.watch([seen("api", "request", it) for it in ("timer's read", "shared read", "job")], {})
+    runs = [run("shared read", "job", "timer's read"), run("shared read", "job", "job", "by chance")]
+    assert background.beside([runs]) == {("api", "timer's read")}
+
+
+class WithExtra(Simulated):
+    """Beside the first request of A, the gate holds one more."""
+
+    def __init__(self, programs, **facts):
+        super().__init__(programs)
+        self.extra, self.has_passed = facts, False
+
+    def go_on(self, place):
+        super().go_on(place)
+        for facts in self.held.values():
+            table = facts["touches"][0]
+            facts.update(protocol="postgres", label=f"DO {table}", statement=facts.get("statement", table))
+        if 0 in self.held and not self.has_passed:
+            self.held[99] = self.held[0] | {"number": 99, "connection": 9, **self.extra}
+
+    def advance(self, numbers, keep_reply, wait_s):
+        done = [self.held.pop(99) | {"state": "done"}] if 99 in numbers else []
+        self.has_passed |= bool(done)
+        report = super().advance([it for it in numbers if it != 99], keep_reply, wait_s)
+        return report | {"steps": done + report["steps"]}
+
+
+def scheduled(background=(), **facts):
+    gate, trace = WithExtra([[("a", False), ("b", False)], [("jars", True)]], **facts), Trace()
+    stage = Stage(gate.advance, gate.start, bool, [0, 1], {"api": "api"}, [], str, background=background)
+    Schedule(stage, deque(), trace).run()
+    return gate, trace
+
+
+def test_a_background_statement_passes_and_is_no_step():
+    gate, trace = scheduled({("api", "tick")}, source="api", statement="tick")
+    assert gate.has_passed and [it.actor for it in trace.steps] == [*"AAB"] and trace.passed
+    assert len(scheduled(source="api", statement="tick")[1].steps) == 4
+
+
+@pytest.mark.parametrize("joined", ["lids", "jars"])
+def test_reads_at_once_are_a_gap_only_if_an_actor_writes_one_of_their_tables(joined):
+    _, trace = scheduled(statement=f"SELECT * FROM a JOIN {joined} USING (id)")
+    assert any("at once" in it for it in trace.doubts) == (joined == "jars")
