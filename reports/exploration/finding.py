@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
+
+from crosswind.reports.secrets import hide
 
 
 class Rule(StrEnum):
@@ -23,15 +25,49 @@ class Row:
     expected: str
 
 
+@dataclass(frozen=True, slots=True)
+class Guess:
+    """Why a difference may be harmless.
+
+    is_by_name: whether words suggest it. is_general: whether it holds for the table, whichever action writes there
+    """
+
+    text: str
+    is_by_name: bool = False
+    is_general: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """One kind of difference in one table. This is what an entry of a baseline accepts.
+
+    name: the name of its finding. kind: such as "charges:doubled". columns: those that differ, or the route of a call
+    """
+
+    name: str
+    kind: str
+    sentence: str
+    columns: tuple[str, ...] = ()
+    guess: Guess | None = None
+    rows: tuple[Row, ...] = ()
+
+    @property
+    def entry(self) -> str:
+        return f"{self.kind}({', '.join(self.columns)})" if self.columns else self.kind
+
+
 @dataclass(slots=True)
 class Finding:
-    """A violation of a rule.
+    """A violation of a rule. It is only "to review" if it has a guess why it may be harmless.
 
     subject: the name of the case. For the rule `alive`, the name of the link
     tables:  the tables with unexpected contents
     kind:    distinguishes defects that have the same rule and tables, such as "missing" and "doubled"
     trials:  the names of the trials that show the defect
     command: the shell command that repeats the first trial
+    parts:   all its differences, also those that look harmless
+    aliases: further names that match in `known`, such as those of earlier releases
+    gap:     why the trial could not be judged after all
     """
 
     rule: Rule
@@ -44,25 +80,59 @@ class Finding:
     trials: list[str] = field(default_factory=list)
     command: str = ""
     is_known: bool = False
+    parts: list[Part] = field(default_factory=list)
+    aliases: list[str] = field(default_factory=list)
+    gap: str = ""
+
+    def __post_init__(self) -> None:
+        names = map(self.name_in, self.tables or [""])
+        self.parts = self.parts or [
+            Part(it, it, f"{self.subject} breaks the rule `{self.rule}`") for it in names
+        ]
+
+    def name_in(self, table: str) -> str:
+        return ":".join(filter(None, (self.rule, self.subject, hide(table), self.kind)))
+
+    @property
+    def guess(self) -> str:
+        """Return why all its differences may be harmless, or "" if one of them has no such guess."""
+        texts = [it.guess.text if it.guess else "" for it in self.parts]
+        return "; ".join(dict.fromkeys(texts)) if all(texts) else ""
+
+    @property
+    def is_general(self) -> bool:
+        """Tell whether it looks harmless whichever action causes it."""
+        return all(it.guess and it.guess.is_general for it in self.parts)
 
     @property
     def names(self) -> list[str]:
-        """Return the names of the finding, one for each table with unexpected contents.
+        """Return a name for each table with unexpected contents, and a longer one for each kind of difference.
 
         The user can mark the finding as known by any of these names. Which table comes first depends on the trials.
         """
-        return [
-            ":".join(filter(None, (self.rule, self.subject, table, self.kind)))
-            for table in self.tables or [""]
-        ]
+        names = [*map(self.name_in, self.tables or [""])]
+        names += [f"{it.name} {it.entry}" for it in self.parts if it.name != it.entry]
+        return [f"{it} (gap)" for it in names] if self.gap else names
 
     @property
     def name(self) -> str:
-        return self.names[0]
+        return self.parts[0].entry if self.is_general else self.names[0]
+
+    def beside(self, other: Finding | None) -> Finding:
+        """Return this finding with the differences of another one of the same trial."""
+        if not other or other.gap:
+            return self
+        first, second = (self, other) if other.guess else (other, self)
+        sentence = f"{first.sentence}; also, {second.sentence}"
+        return replace(
+            first, sentence=sentence, parts=first.parts + second.parts, rows=first.rows + second.rows
+        )
 
     def is_like(self, other: Finding) -> bool:
         """Return whether two findings are the same defect, which is when they share a name.
 
         Faults at different steps of one defect leave different sets of tables wrong, but these sets overlap.
         """
-        return bool({*self.names} & {*other.names})
+        if (bool(self.guess), self.gap) != (bool(other.guess), other.gap):
+            return False
+        return any(self.name_in(it) in other.names for it in self.tables or [""]) or self.name == other.name

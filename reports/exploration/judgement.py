@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace
 
@@ -11,6 +12,8 @@ from crosswind.checkers.verdict import Validity
 from crosswind.checkers.words import count
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
+from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
+from crosswind.reports.exploration.coverage import extent
 from crosswind.reports.exploration.finding import Finding
 from crosswind.reports.exploration.finding_text import finding_lines
 from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END
@@ -60,7 +63,10 @@ class CaseResult:
 class Judgement(Exploration):
     """The result of an exploration that judges each trial by the contents of the system's data stores.
 
-    notes:       the differences that were tolerated, and other remarks
+    to_review:   the differences that may be harmless. They fail only an exploration that has a baseline
+    accepted:    the baseline, if there is one. accepts_all: whether all differences are added to it
+    added:       the entries that were added to it. unmet: those that a complete search has not needed
+    notes:       remarks, such as what was not compared
     masks:       the values that vary from run to run
     is_recorded: whether the cases come from a recording. Recorded cases are allowed to change no data
     """
@@ -70,6 +76,11 @@ class Judgement(Exploration):
     notes: list[str] = field(default_factory=list)
     masks: list[str] = field(default_factory=list)
     is_recorded: bool = False
+    to_review: list[Finding] = field(default_factory=list)
+    accepted: Baseline | None = None
+    accepts_all: bool = False
+    added: list[str] = field(default_factory=list)
+    unmet: list[str] = field(default_factory=list)
 
     def __repr__(self) -> str:
         return "\n".join([headline(self), *(f"{it.name}: {it.sentence}" for it in self.new_findings)])
@@ -78,20 +89,56 @@ class Judgement(Exploration):
         """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
         self.trials.append(trial)
         self.note(*trial.excused)
-        if trial.outcome is not Outcome.FAIL or not (found := trial.finding):
+        if not (found := trial.finding):
             return None
-        alike = [it for it in self.findings if it.is_like(found)]
-        first = alike[0] if alike else replace(found, trials=[], command=command)
-        for other in alike[1:]:
-            self.findings.remove(other)
-            first.trials += other.trials
-        first.tables = [*dict.fromkeys(table for it in (*alike, found) for table in it.tables)]
-        first.trials.append(f"{trial.case}: {trial.name}")
-        first.is_known = any(it in known for it in first.names)
-        if alike:
+        found.is_known = self._is_accepted(found, known)
+        if trial.outcome is not Outcome.FAIL:
             return None
-        self.findings.append(first)
-        return first
+        name = f"{trial.case}: {trial.name}"
+        if found.gap:
+            self.account.leave_out(BLIND_SPOTS, name, found.gap, Effect.UNKNOWN)
+            return None
+        pieces = (
+            [replace(found, parts=[it], rows=[*it.rows]) for it in found.parts]
+            if found.is_general
+            else [found]
+        )
+        new = [self._merge(replace(it, trials=[name], command=command), known) for it in pieces]
+        return min(filter(None, new), key=lambda it: it.is_known, default=None)
+
+    def _merge(self, found: Finding, known: Collection[str]) -> Finding | None:
+        """Merge a finding with those of the same defect. Return it if there are none."""
+        group = self.to_review if found.guess else self.findings
+        found.is_known = self.accepts_all or self._is_accepted(found, known)
+        alike = [
+            it
+            for it in group
+            if (it.name == found.name if it.is_general or found.is_general else it.is_like(found))
+            # What the baseline lacks needs its own rows and its own trial.
+            and bool(self.lacking(it)) == bool(self.lacking(found))
+        ]
+        if not alike:
+            group.append(found)
+            return found
+        first, *others = alike
+        for it in others:
+            group.remove(it)
+        for it in (*others, found):
+            first.trials += it.trials
+            first.tables = [*dict.fromkeys(first.tables + it.tables)]
+            first.aliases = [*dict.fromkeys(first.aliases + it.aliases)]
+            old = {(part.name, part.entry) for part in first.parts}
+            first.parts = first.parts + [part for part in it.parts if (part.name, part.entry) not in old]
+        first.is_known = self.accepts_all or self._is_accepted(first, known)
+        return None
+
+    def _is_accepted(self, finding: Finding, known: Collection[str]) -> bool:
+        is_named = any(it in known for it in (finding.name, *finding.names, *finding.aliases))
+        return is_named or bool(self.accepted and not self.lacking(finding))
+
+    def lacking(self, finding: Finding) -> list[str]:
+        """Return the entries that the baseline would need to accept a finding."""
+        return [it.entry for it in finding.parts if self.accepted and not self.accepted.accepts(it)]
 
     def note(self, *sentences: str) -> None:
         self.notes += [it for it in dict.fromkeys(sentences) if it not in self.notes]
@@ -101,7 +148,27 @@ class Judgement(Exploration):
 
     @property
     def new_findings(self) -> list[Finding]:
-        return [it for it in self.findings if not it.is_known]
+        """Return the findings that fail the exploration. With a baseline, those to review count too."""
+        return [it for it in self.findings if not it.is_known] + (self.new_to_review if self.accepted else [])
+
+    @property
+    def new_to_review(self) -> list[Finding]:
+        return [it for it in self.to_review if not it.is_known]
+
+    @property
+    def unconfirmed(self) -> list[Trial]:
+        """Return the trials that would have failed the exploration if their differences had come back."""
+
+        def counts(found: Finding) -> bool:
+            is_by_name = any(it.guess and it.guess.is_by_name for it in found.parts)
+            return not found.is_known and (not found.guess or bool(self.accepted and is_by_name))
+
+        return [it for it in self.having(Outcome.FLAKY) if not it.finding or counts(it.finding)]
+
+    @property
+    def problems(self) -> list[str]:
+        """Return why cases could not be judged."""
+        return [it.problem for it in self.cases if it.problem and it.validity is Validity.UNKNOWN]
 
     @property
     def failures(self) -> list[Trial]:
@@ -125,12 +192,15 @@ class Judgement(Exploration):
         is_blocked = any(it.is_gap and it.effect is Effect.UNKNOWN for it in self.account)
         if (
             not self.finished
-            or self.having(Outcome.FLAKY)
+            or self.unconfirmed
+            or (self.requires_first_round and not self.first_round_done)
             or (is_blocked and not self.allow_gaps)
-            or any(it.problem and it.validity is Validity.UNKNOWN for it in self.cases)
+            or self.problems
         ):
             return Validity.UNKNOWN
-        was_judged = any(it.trials and it.validity is not Validity.VACUOUS for it in self.cases)
+        was_judged = any(it.trials and it.validity in (Validity.YES, Validity.NO) for it in self.cases)
+        if not was_judged and self.stopped:
+            return Validity.UNKNOWN
         if not was_judged or (self.idle_cases and not self.is_recorded):
             return Validity.VACUOUS
         return Validity.UNKNOWN if self.recording_problem else Validity.YES
@@ -144,40 +214,66 @@ class Judgement(Exploration):
         return (Validity.YES, Validity.NO, Validity.UNKNOWN, Validity.VACUOUS).index(self.validity)
 
 
-def headline(result: Judgement) -> str:
-    """Return the verdict in one sentence."""
-    new, known = len(result.new_findings), len(result.findings) - len(result.new_findings)
-    trials = count(len(result.trials), "trial") + (f", besides {known} known" if known else "")
-    if new:
-        return f"{count(new, 'new finding' if known else 'finding')} in {trials}"
-    if result.validity is Validity.YES:
-        said = f"no {'new ' if known else ''}finding in {trials}"
-        return said if result.complete else f"{said}, but the exploration is incomplete{_untried(result)}"
-    if result.validity is Validity.VACUOUS:
-        idle = [it.problem for it in result.idle_cases]
-        return f"vacuous: {idle[0] if idle else result.recording_problem or 'nothing was judged'}"
-    reasons = [it.problem for it in result.cases if it.problem and it.validity is Validity.UNKNOWN]
-    if flaky := result.having(Outcome.FLAKY):
-        reasons.append(f"{len(flaky)} of {trials} failed, but the failure was not confirmed")
-    if result.recording_problem:
-        reasons.append(result.recording_problem)
+def verdict(result: Judgement) -> tuple[str, str]:
+    """Return the word and the headline of the verdict. PASS needs a complete search with nothing to review."""
+    validity, word = result.validity, OUTCOME[result.validity]
+    trials = count(len(result.trials), "trial") if result.complete else extent(result)
+    known = sum(it.is_known for it in (*result.findings, *result.to_review))
+    new, review = sum(not it.is_known for it in result.findings), len(result.new_to_review)
+    noun = "new finding" if known else "finding"
+    found = count(new, noun) if new else f"no {noun}"
+    if review:
+        differences = f"{count(review, 'new difference' if result.accepted else 'difference')} to review"
+        found = f"{found} and {differences}" if new else differences
+    found += f" in {trials}" + (f"{',' if result.complete else ';'} besides {known} known" if known else "")
+    if validity is Validity.YES:
+        return "REVIEW" if review else word if result.complete else "INCOMPLETE", found
+    if validity is Validity.VACUOUS:
+        empty = (
+            f"shard {result.shard} has no trial; use fewer shards" if result.shard else "nothing was judged"
+        )
+        return word, next((it.problem for it in result.idle_cases), result.recording_problem or empty)
+    return word, found if validity is Validity.NO else f"{_why_unknown(result)}; {found}"
+
+
+def _why_unknown(result: Judgement) -> str:
+    if result.problems:
+        return result.problems[0]
+    if flaky := result.unconfirmed:
+        return f"{count(len(flaky), 'trial')} failed, but the failure was not confirmed"
     if not result.finished:
-        reasons.append("the exploration was interrupted")
-    return f"unknown: {reasons[0] if reasons else f'no finding in {trials}, but there are gaps{_untried(result)}'}"
+        return "the exploration was interrupted"
+    return result.recording_problem or _with_flags(result.stopped) or "there are gaps"
 
 
-def _untried(result: Judgement) -> str:
-    missed = [
-        f"{it.unit}: {it.missed:,}" for it in result.account.counts if it.missed and it.unit != BLIND_SPOTS
-    ]
-    return f" (untried {', '.join(missed)})" if missed else ""
+def headline(result: Judgement) -> str:
+    return verdict(result)[1]
+
+
+def advice(result: Judgement, *, names_flags: bool = True) -> list[str]:
+    """Return what has happened to the baseline, or how to accept the new differences."""
+    path = result.accepted.path if result.accepted else USUAL_FILE
+    if result.accepts_all:
+        return [f"Read the new entries of {path}, give each a reason, and commit it."] if result.added else []
+    if not (result.new_to_review or (result.accepted and result.new_findings)):
+        return []
+    how = f"judge=crosswind.Rules(baseline={json.dumps(path)}, accept=True)"
+    if names_flags:
+        how = shlex.join(["crosswind", "explore", result.scenario, "--baseline", path, "--accept"])
+        how += " -- COMMAND" if result.is_recorded else ""
+    return ["To accept these differences, so that only new ones fail:", f"    {how}"]
 
 
 def case_line(case: CaseResult) -> str:
     """Return a summary line for a case: its number of trials and the tables it changes, or why it was not judged."""
-    if case.problem:
-        return f"{case.name}: {case.validity.value}: {case.problem}"
-    return f"{case.name}: {count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
+    outcome = f"{count(case.trials, 'trial')}; it changes {', '.join(case.changes)}"
+    return f"{visible(case.name)}: {visible(f'{case.validity.value}: {case.problem}' if case.problem else outcome)}"
+
+
+def found_line(finding: Finding) -> str:
+    """Return the line that announces a finding during the search."""
+    word = "known" if finding.is_known else "REVIEW" if finding.guess else "FOUND"
+    return visible(f"{word} {finding.rule}: {finding.sentence}")
 
 
 def merged(result: Judgement) -> list[str]:
@@ -202,17 +298,20 @@ def _with_flags(gap: str) -> str:
 
 
 def summary(result: Judgement, *, names_flags: bool = False) -> str:
-    """Format the findings, the tolerated differences, the coverage gaps and the verdict as text.
+    """Format the findings, the differences to review, the coverage gaps and the verdict as text.
 
     names_flags: whether the text refers to options by their command-line flags
     """
-    lines = [
-        it
-        for finding in result.new_findings
-        for it in ("", *finding_lines(finding, result.first_trial(finding)))
-    ]
+    lines: list[str] = []
+    for group in ([it for it in result.findings if not it.is_known], result.new_to_review):
+        lines += ["", "To review:"] if group and group[0].guess else []
+        lines += [line for it in group for line in ("", *finding_lines(it, result.first_trial(it)))]
+    found = [*result.findings, *result.to_review]
     sections = {
-        "Known": [f"{it.name}: {it.sentence}" for it in result.findings if it.is_known],
+        "Not in the baseline": sorted({entry for it in result.new_findings for entry in result.lacking(it)}),
+        "Known": [f"{it.name}: {it.sentence}" for it in found if it.is_known],
+        "Added to the baseline": result.added,
+        "In the baseline, but not met by this search; delete what is mended": result.unmet,
         "Not confirmed": [f"{it.case}: {text.line(it)}" for it in result.having(Outcome.FLAKY)],
         "Not judged": [case_line(it) for it in result.cases if it.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result)],
@@ -226,6 +325,17 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         lines += ["", _ORDERS]
     if result.validity is Validity.UNKNOWN and (links := result.blocking_links):
         lines.append(f"To accept the gaps of single links, set allow_gaps = {json.dumps(links)}.")
-    verdict = f"{OUTCOME[result.validity]}  {headline(result).removeprefix(f'{result.validity.value}: ')}"
-    lines += ["", *([f"Report: {result.report}"] if result.report else []), verdict]
-    return "\n".join(map(visible, lines))
+    if hints := advice(result, names_flags=names_flags):
+        lines += ["", *hints]
+    lines += ["", *([f"Report: {result.report}"] if result.report else []), "  ".join(verdict(result))]
+    names = {name for it in found for part in it.parts for name in (part.name, part.entry)}
+    names |= {*result.unmet, *(f"{it.name}:" for it in result.cases)}
+    return "\n".join(_visible_with(names, it) for it in lines)
+
+
+def _visible_with(names: Collection[str], line: str) -> str:
+    """Hide the secrets of a line, but not the name that it starts with. "/new-password:users" only looks like one."""
+    rest = line.lstrip().removeprefix("Name:").lstrip()
+    name = max((it for it in names if rest.startswith(it) and it.isprintable()), key=len, default="")
+    end = len(line) - len(rest) + len(name) if name else 0
+    return line[:end] + visible(line[end:])

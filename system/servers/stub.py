@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -22,23 +23,29 @@ class Stub:
             roles = {"provider": crosswind.Stub()}
 
     files: a folder. The file at a request's path is the reply, also to a GET; without one, the reply is {}
+    idempotency_key: the header, query parameter or field of the body by which the API recognises a retry.
+        Equal calls with the same key count once. Case, "-", "_" and a leading "X-" make no difference
     """
 
     CALLS = "calls.jsonl"
     ports = {"http": 8099}
 
-    def __init__(self, files: str | Path | None = None, *, port: int = 8099) -> None:
+    def __init__(
+        self, files: str | Path | None = None, *, port: int = 8099, idempotency_key: str = ""
+    ) -> None:
+        self.idempotency_key = idempotency_key or "Idempotency-Key"
         self.files, self.ports = Path(files).resolve() if files else None, {"http": port}
 
     def start(self, node: Node, nodes: Sequence[Node]) -> list[object]:
-        at = node.listen["http"]
+        at, files = node.listen["http"], self.files or node.directory / "none"
         # -P keeps this folder, whose files are named like libraries, out of the path of imports.
-        return [sys.executable, "-P", __file__, at.host, at.port, self.files or node.directory / "none"]
+        return [sys.executable, "-P", __file__, at.host, at.port, files, self.idempotency_key]
 
 
 class _Handler(SimpleHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
+    key_name = ""
 
     def do_GET(self) -> None:
         file = Path(self.translate_path(self.path))
@@ -61,8 +68,12 @@ class _Handler(SimpleHTTPRequestHandler):
         fields = parse_qsl(text) if "x-www-form-urlencoded" in self.headers.get("Content-Type", "") else []
         is_form = fields and len(dict(fields)) == text.count("&") + 1 and text[0] not in "[{"
         call = {"call": f"{self.command} {self.path}", "body": dict(fields) if is_form else text}
-        if key := self.headers.get("Idempotency-Key") or self.headers.get("X-Idempotency-Key"):
-            call["idempotency"] = key
+        named = [*self.headers.items(), *parse_qsl(self.path.partition("?")[2]), *fields]
+        with suppress(ValueError, RecursionError):
+            json.loads(text, object_pairs_hook=named.extend)
+        if key := next((value for name, value in named if _plain(name) == self.key_name), None):
+            call["idempotency"] = str(key)
+        call["headers"] = dict(self.headers)
         with Path(Stub.CALLS).open("ab", buffering=0) as calls:
             calls.write(json.dumps(call).encode() + b"\n")
         self.do_GET()
@@ -84,7 +95,12 @@ class _Handler(SimpleHTTPRequestHandler):
         return None
 
 
+def _plain(name: str) -> str:
+    return name.lower().removeprefix("x-").replace("-", "").replace("_", "")
+
+
 if __name__ == "__main__":
+    _Handler.key_name = _plain(sys.argv[4])
     ThreadingHTTPServer.request_queue_size = 128
     ThreadingHTTPServer(
         (sys.argv[1], int(sys.argv[2])), partial(_Handler, directory=sys.argv[3])

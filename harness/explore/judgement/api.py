@@ -17,6 +17,7 @@ from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.faults.points import ALL, Selection, fault_names
 from crosswind.harness.explore.faults.priority import Costs
+from crosswind.harness.explore.judgement.accepting import close_baseline, open_baseline
 from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
@@ -119,6 +120,7 @@ def search_cases(
         warnings=misspelled(described), allowed_links=allowed_links, decrypted=decrypted, is_recorded=callable(cases),
         shard=options.shard, requires_first_round=options.require_first_round and not trial,
     )  # fmt: skip
+    open_baseline(result, rules)
     # One trial belongs to one kind of case, and so does a list of faults that is only "race".
     sizes = [2] if is_order or not names else [1] if trial else [1, 2]
     job_count = _job_count(options, described, is_recorded=callable(cases))
@@ -144,9 +146,7 @@ def search_cases(
             rig.cluster.end()
             shared.note_side_effects("a trial")
             note_strangers(rig, result, _REMEDY)
-        found = {name for it in result.findings for name in it.names}
-        if gone := [it for it in rules.known if it not in found]:
-            result.note(f"listed as known, but not found in this exploration: {', '.join(gone)}")
+        close_baseline(result, rules)
     return result
 
 

@@ -1,62 +1,63 @@
-"""Compares states of the stores, ignoring values that vary between runs and rows that are only bookkeeping."""
+"""Compares states of the stores, and guesses for each difference whether it is harmless."""
 
 from __future__ import annotations
 
 import re
-from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from decimal import Decimal
+from itertools import groupby
 
+from crosswind.clusters.proxies.exchanges.http1 import route
+from crosswind.harness.explore.judgement import words
 from crosswind.harness.explore.judgement.actions import Rules
 from crosswind.harness.explore.state import Change, Difference, Fact, Masks, State, View, differences
-from crosswind.harness.explore.state.masks import TIME, leaves
+from crosswind.harness.explore.state.links import Links
+from crosswind.harness.explore.state.masks import TIME, written
+from crosswind.reports.exploration.finding import Guess
 
-
-def _words(pattern: str) -> re.Pattern[str]:
-    """Return a pattern that finds these words within a name, in snake case or in camel case."""
-    return re.compile(rf"(?:(?<![A-Za-z])|(?<=[a-z])(?=[A-Z]))(?i:{pattern})(?![a-z])")
-
-
-_SESSIONS = _words(r"sess|sessions?")
-_OF_A_SESSION = _words(r"expir\w*|token|key|sid|data|secret|payload|user_?agent")
-_LIMITS = _words(r"rate_?limit\w*|rate|rl|limiter|throttl\w*|token_?bucket")
-_LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|audits?|history|attempts")
-_ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
-_LAST_USE = _words(r"last|updated|modified|accessed|seen|touched|heartbeat")
-_ONE_TIME = _words(r"tokens?|nonces?|otp|magic_?links?")
-_GIVEN_UP = re.compile(
-    r"(\w+_)?failed(_\w+)?|fail(ure)?|error(ed)?|cancell?ed|aborted|abandoned|rolled.back|timed.out",
-    re.IGNORECASE,
-)
-_AMOUNT = _words(r"amount|price|cents|cost|fee|quantity|qty|points|credits|hours")
-_OF_ATTEMPTS = _words(r"audit\w*|attempts")
-# A key that a user was promised cannot be computed again, as an entry of a cache can.
-_PROMISED = _words(r"verif\w*|confirm\w*|reset|otp|invit\w*|reservations?")
-_DERIVED = _words(r"cached?|lock|cooldown|attempts|count")
-_REPORTS = _words(
-    r"alerts?|errors?|logs?|events?|envelope|metrics|traces|notif\w*|messages?|e?mails?|send|slack"
-)
-_UNDOES = _words(r"refunds?|void|cancel\w*|revers\w*|rollback|release")
-_NEW_STATUS = _words(r"(?:new|to)_?stat(?:us|e)")
-_CAPTION = _words(r"title|summary|message")
-_STUB = "stub"
+_RENEWED = Guess("only a time is renewed, or is not")
 
 
 @dataclass(slots=True)
 class Match:
-    """The differences between a state and the expected state.
+    """The differences between a state and the expected state, each with its guess.
 
-    excused: a sentence for each difference that is ignored. is_exact: whether the application has certainly finished
+    doubted: the differences whose guess is overruled by their words
     """
 
-    differences: list[Difference] = field(default_factory=list)
-    excused: list[str] = field(default_factory=list)
-    is_exact: bool = True
+    differences: dict[Difference, Guess | None] = field(default_factory=dict)
+    doubted: list[Difference] = field(default_factory=list)
+
+    @property
+    def suspects(self) -> list[Difference]:
+        return [it for it, guess in self.differences.items() if not guess or it in self.doubted]
+
+    @property
+    def unexplained(self) -> list[Difference]:
+        """Return the differences that would be suspects under other names. Only these may steer a judgement."""
+        return [it for it, guess in self.differences.items() if not guess or guess.is_by_name]
+
+    @property
+    def distance(self) -> tuple[int, int]:
+        return len(self.unexplained), len(self.differences)
+
+    @property
+    def is_exact(self) -> bool:
+        """Tell whether the application has certainly finished. A heartbeat may renew times for ever."""
+        return all(it.kind == "extra" and guess is _RENEWED for it, guess in self.differences.items())
+
+    def guessing(self, text: str, *, is_by_name: bool = False) -> Match:
+        """Return the differences with a guess that concerns this trial as a whole."""
+        guess = Guess(text, is_by_name, is_general=False)
+        return Match({it: own or guess for it, own in self.differences.items()})
 
 
 class Comparison:
     """Compares store states for one test case. It uses what fault-free runs have shown about the tables.
 
+    sessions:   the tables whose keys were seen in cookies
     unjudged:   messages that say which data was excluded from the comparison
     first_only: the tables that are written only in the first run
     """
@@ -64,217 +65,151 @@ class Comparison:
     def __init__(self, rules: Rules, sessions: Collection[str]) -> None:
         self._rules, self.sessions = rules, {*sessions}
         self.masks, self.unjudged, self.first_only = Masks(), dict[str, None](), set[str]()
-        self._usual: set[str] = set()
+        self._links = Links(self.masks)
+        self._usual: set[tuple[str, str]] = set()
         self._fleeting: set[str] = set()
-        self._usual_calls: set[tuple[str, ...]] = set()
-        # Counters, logs and keys that expire are bookkeeping only beside other work.
-        self._has_other_work = False
+        # Counters, logs and keys that expire look like bookkeeping only beside other work.
+        self._has_other_work = self._has_lasting_work = False
 
     def learn(self, states: Sequence[State], *, only_reads: bool = False) -> None:
         """Learn which values vary, and which tables and calls are normal, from the states of repeated runs."""
+        states = [*map(self._judged, states)]
         self.masks.learn(states)
+        self._links.learn(states)
         facts = [it for state in states for it in self.masks.view(state)]
-        self._usual |= {it.table for it in facts}
+        self._usual |= {(it.table, call_of(it)) for it in facts}
         # A lock or a heartbeat of a worker comes and goes, whatever the action does.
         counts = [Counter(it.table for it in state if it.expires) for state in states]
         self._fleeting |= {
             table for it in counts for table in it if len({some[table] for some in counts}) > 1
         }
-        self._usual_calls |= {_call(it) for it in facts if it.change.store == _STUB}
-        self._has_other_work |= only_reads or any(
-            not (it.change.expires or _LIMITS.search(it.table) or _is_log(it))
-            and (it.kind != "update" or not all(_ATTEMPTS.search(path) for path, _ in it.values))
-            and not self._why_unjudged(it)
-            for it in facts
-        )
+        lasting = [it for it in facts if not (it.change.expires or it.kind == "touch")]
+        self._has_lasting_work |= only_reads or bool(lasting)
+        self._has_other_work |= only_reads or not all(map(words.is_bookkeeping, lasting))
+
+    def extent(self) -> tuple[int, ...]:
+        """Return a value that changes whenever less is compared."""
+        return self.masks.extent(), self._links.extent(), len(self._fleeting)
 
     def view(self, state: State) -> View:
         """Return the facts of a state that are judged."""
-        view, distinct = View(), _without_repeated_calls(state)
-        if len(distinct) < len(state):
-            self.unjudged["equal calls to a stub count once if they are idempotent"] = None
-        for fact, count in self.masks.view(distinct).items():
-            if reason := self._why_unjudged(fact):
-                self.unjudged[f"`{fact.table}` is not judged {reason}"] = None
-                continue
-            values = tuple(it for it in fact.values if self._is_judged(fact, *it))
-            if values or fact.kind != "update":
-                view[replace(fact, values=values)] += count
-        return view
+        view, kept = self.masks.view(self._judged(state)), View()
+        if not self._rules.ignore:
+            return view
+        for fact, count in view.items():
+            values, renewed = (
+                tuple(it for it in some if not self.is_ignored(fact.table, it[0]))
+                for some in (fact.values, fact.renewed)
+            )
+            kind = "touch" if fact.kind == "update" and not values else fact.kind
+            if renewed or kind != "touch":
+                kept[Fact(fact.table, kind, fact.key, values, fact.change, renewed)] += count
+        return kept
 
-    def _why_unjudged(self, fact: Fact) -> str:
-        table, row = fact.table, fact.change.new or fact.change.old or {}
-        if any(re.search(it, table) for it in self._rules.ignore):
-            return "since `ignore` names it"
-        is_session = _SESSIONS.search(table) and any(map(_OF_A_SESSION.search, row)) and not _has_amount(fact)
-        if table in self.sessions or is_session:
-            self.sessions.add(table)
-            return "since it holds sessions"
-        if table in self.first_only | self._fleeting:
-            return "since only some runs write it; if a role keeps that in its memory, name it in `restart`"
-        if self._has_other_work and _LIMITS.search(table) and (fact.change.expires or "bucket" in table):
-            return "since it counts requests"
-        if fact.kind == "touch" or (fact.kind == "update" and all(_is_last_use(*it) for it in fact.values)):
-            return "where a row only gets the time of its last use"
-        return ""
+    def _judged(self, state: State) -> State:
+        """Return a state without ignored tables, and without repeats of calls with PUT, DELETE or one key."""
+        kept: dict[object, Change] = {}
+        tables = {it.table for it in state}
+        for table in sorted(tables & self._fleeting):
+            self.unjudged[f"`{table}` is not judged since it expires, and comes and goes without faults"] = (
+                None
+            )
+        tables = {it for it in tables - self._fleeting if not self.is_ignored(it)}
+        for at, it in enumerate(it for it in state if it.table in tables):
+            key = (it.new or {}).get("idempotency")
+            if it.store == "stub" and (key or it.key.startswith(("PUT ", "DELETE "))):
+                # A retry may tell the time at which it was sent.
+                values = [each for each in written(it)[1].items() if not TIME.fullmatch(each[1] or "")]
+                kept[it.table, key, *values] = it
+            else:
+                kept[at] = it
+        return tuple(kept.values())
 
-    def _is_judged(self, fact: Fact, path: str, leaf: str | None) -> bool:
-        name = f"{fact.table}.{path}"
-        if any(re.fullmatch(it, name) or re.fullmatch(it, path) for it in self._rules.ignore):
-            self.unjudged[f"`{name}` is not judged since `ignore` names it"] = None
-            return False
-        # A time that is set beside other values says no more than these do.
-        if fact.kind == "update" and _is_last_use(path, leaf):
-            self.unjudged[f"`{name}` is not judged since it looks like the time of a last use"] = None
-            return False
-        return True
+    def is_ignored(self, table: str, path: str = "") -> bool:
+        name = f"{table}.{path}" if path else table
+        for it in self._rules.ignore:
+            if re.search(it, table) or (path and (re.fullmatch(it, name) or re.fullmatch(it, path))):
+                self.unjudged[f"`{name}` is not judged since `ignore` names it"] = None
+                return True
+        return False
+
+    def is_unusual(self, difference: Difference) -> bool:
+        """Tell whether a difference is a call, or a new row in a table, that no run without faults has."""
+        return difference.is_surplus and (difference.table, call_of(difference.fact)) not in self._usual
 
     def match(self, state: State, wanted: State, *, in_race: bool = False) -> Match:
         """Compare `state` with `wanted`, the state after a run without faults."""
-        found, match = differences(self.view(state), self.view(wanted)), Match()
-        undoing = Counter[str]()
-        for it in found:
-            if it.got and self._is_unusual_call(it.got):
-                path = _call(it.got)[1]
-                undoing[it.table] += it.count if _UNDOES.search(path) or not _REPORTS.search(path) else 0
-        for difference in found:
-            if reason := self._excuse(difference, undoing, in_race=in_race):
-                match.excused.append(f"Excused: {difference}, {reason}")
-                # A job that waits to be delivered again looks like a row of an error log.
-                got, is_usual = difference.got, difference.table in self._usual
-                match.is_exact &= is_usual or not got or got.change.expires
-            else:
-                match.differences.append(difference)
-                match.is_exact = False
-        return match
+        state, wanted = self._judged(state), self._judged(wanted)
+        found = differences(self.view(state), self.view(wanted))
+        # Columns that are ignored still tell rows apart, so these count here.
+        unequal = differences(*map(self.masks.view, (state, wanted))) if self._rules.ignore else found
+        links = self._links.differences(state, wanted, {it.table for it in unequal})
+        found = [*_with_offsets(found), *(it for it in links if not self.is_ignored(it.table, it.paths[0]))]
+        return Match({it: self._guess(it, state, in_race) for it in found if not self._may_be_absent(it)})
 
-    def undone(self, state: State, wanted: State) -> list[Difference]:
-        """Return the compensating calls, such as refunds, that are in `state` but not in `wanted`.
+    def _may_be_absent(self, difference: Difference) -> bool:
+        if _is_absent(difference) and any(re.search(it, difference.table) for it in self._rules.cache):
+            self.unjudged[f"`{difference.table}` may lack rows since `cache` names it"] = None
+            return True
+        return False
 
-        Return [] if `state` also has extra ordinary calls, since the compensation may apply to those extra calls.
-        """
-        got, usual = (
-            sum(
-                it.change.store == _STUB and not self._is_unusual_call(it)
-                for it in self.masks.view(some).elements()
+    def _guess(self, difference: Difference, state: State, in_race: bool) -> Guess | None:
+        fact, sides = difference.fact, filter(None, (difference.got, difference.wanted))
+        paths = {path for it in sides for path, _ in it.values}
+        columns = [it for it in difference.columns if it in paths]
+        if difference.columns and not columns:
+            return _RENEWED
+        if difference.kind == "offset":
+            return Guess("one entry may take the other back", is_general=False)
+        is_cached = fact.change.expires and _is_absent(difference) and self._has_lasting_work
+        guesses = {
+            "only faults or races cause it, so it may report a failure or undo work": self.is_unusual(
+                difference
+            ),
+            "its keys are in cookies, so it holds sessions": fact.table in self.sessions,
+            "only the first run writes it, so it may set something up": fact.table in self.first_only,
+            "the key expires, so it may be a cache": is_cached,
+        }
+        if text := next((it for it, holds in guesses.items() if holds), ""):
+            return Guess(text)
+        if call_of(fact) and difference.kind == "doubled":
+            key = words.shared_key(
+                [it for it in state if (it.table, it.key) == (fact.table, fact.change.key)]
             )
-            for some in (state, wanted)
+            text = (
+                key
+                and f'the calls share {key}; if that makes a retry safe, give the stub idempotency_key = "{key}"'
+            )
+            return Guess(text, is_by_name=True, is_general=False) if text else None
+        text = words.guess(difference, columns, has_other_work=self._has_other_work, in_race=in_race)
+        return Guess(text, is_by_name=True) if text else None
+
+
+def _is_absent(difference: Difference) -> bool:
+    """Tell whether a row was deleted or never made. One that has missed its update or deletion is stale instead."""
+    return difference.fact.kind == ("delete" if difference.got else "insert")
+
+
+def _with_offsets(found: Sequence[Difference]) -> Iterator[Difference]:
+    """Yield the differences. The surplus rows of a table get the kind "offset" if one of their columns sums to zero."""
+    for _, group in groupby(found, key=lambda it: it.table):
+        rows = [*group]
+        surplus = {it for it in rows if it.is_surplus and not call_of(it.fact)}
+        numbers: dict[str, list[Decimal]] = defaultdict(list)
+        for it in surplus:
+            for path, leaf in it.fact.values:
+                if leaf and re.fullmatch(r"-?\d{1,20}(\.\d+)?", leaf):
+                    numbers[path].append(Decimal(leaf) * it.count)
+        # Both sides of a doubled transfer sum to zero too, but a counter-entry is a row that the work lacks.
+        is_offset = any(it.kind == "extra" for it in surplus) and any(
+            len(it) == len(surplus) and all(it) and not sum(it) for it in numbers.values()
         )
-        return [
-            it
-            for it in differences(self.view(state), self.view(wanted))
-            if got <= usual and it.got and it.kind == "extra" and self._undoes(it.got)
-        ]
-
-    def _undoes(self, fact: Fact) -> bool:
-        if self._is_unusual_call(fact):
-            return bool(_UNDOES.search(_call(fact)[1]))
-        return fact.table not in self._usual and bool(_UNDOES.search(fact.table))
-
-    def _excuse(self, difference: Difference, undoing: Counter[str], *, in_race: bool) -> str:
-        got, wanted, table = difference.got, difference.wanted, difference.table
-        fact = got or wanted
-        assert fact
-        is_surplus = difference.kind in ("extra", "doubled") and fact.kind == "insert"
-        # An entry is absent if it was deleted or never made. One that has missed its update or deletion is stale.
-        if self._is_cached(fact) and (got.kind == "delete" if got else fact.kind == "insert"):
-            return "but an entry of a cache may be absent"
-        is_of_token = difference.paths and all(map(_ONE_TIME.search, difference.paths))
-        if in_race and is_of_token and is_used_token([fact]):
-            return "but using up one token may also void the next, so that the user needs a new one"
-        if is_surplus and (self._is_unusual_call(fact) or difference.count <= undoing[table]):
-            return "but a call that only faults cause may report the failure, or undo the work"
-        if is_surplus and table not in self._usual and fact.change.store != _STUB:
-            return "but no run without faults writes there, so it may be a log of errors"
-        return self._excuse_record(difference, fact, is_surplus, in_race) if self._has_other_work else ""
-
-    def _excuse_record(self, difference: Difference, fact: Fact, is_surplus: bool, in_race: bool) -> str:
-        """Return why a difference does not count if it only records how the work was done, as a log does; else ""."""
-        wanted = difference.wanted
-        if is_surplus and (_is_log(fact) or (in_race and _is_transition(fact))):
-            return "but a log may have a row for each attempt"
-        if in_race and difference.kind == "different" and fact.kind == "insert" and _is_log(fact):
-            return "but a log tells what each request has seen"
-        is_of_old = difference.paths and all(it.startswith("old") for it in difference.paths)
-        is_same_change = (is_of_old and _is_transition(fact)) or _tells_a_change_again(difference)
-        if in_race and fact.kind == "insert" and is_same_change:
-            return "but both have only recorded the same change"
-        if is_surplus and not wanted and any(_GIVEN_UP.fullmatch(leaf or "") for _, leaf in fact.values):
-            return "but it is marked as failed"
-        paths = difference.paths or [path for path, _ in fact.values if fact.kind == "update" and not wanted]
-        if paths and all(map(_ATTEMPTS.search, paths)):
-            return "but that only records the attempts"
-        return ""
-
-    def _is_cached(self, fact: Fact) -> bool:
-        is_named = any(re.search(it, fact.table) for it in self._rules.cache)
-        key = fact.table.partition(":")[2]
-        is_promised = _PROMISED.search(key) and not _DERIVED.search(key)
-        return is_named or (fact.change.expires and self._has_other_work and not is_promised)
-
-    def _is_unusual_call(self, fact: Fact) -> bool:
-        return fact.change.store == _STUB and _call(fact) not in self._usual_calls
-
-
-def is_used_token(facts: Iterable[Fact]) -> bool:
-    """Tell whether these changes only use up a token that works once, such as that of a login link."""
-
-    def uses_up(fact: Fact) -> bool:
-        if fact.kind == "delete":
-            return bool(_ONE_TIME.search(fact.table))
-        is_cleared = all(_ONE_TIME.search(path) and not leaf for path, leaf in fact.values)
-        return fact.kind == "update" and is_cleared
-
-    found = [*map(uses_up, facts)]
-    return bool(found) and all(found)
-
-
-def _without_repeated_calls(state: State) -> State:
-    """Return the state without duplicates of idempotent stub calls: PUT, DELETE, or calls with an idempotency key."""
-    kept: dict[object, Change] = {}
-    for at, it in enumerate(state):
-        is_idempotent = it.store == _STUB and (
-            it.key.startswith(("PUT ", "DELETE "))
-            or any(leaf and "idempot" in f"{it.key} {path}".lower() for path, leaf in leaves(it.new))
+        yield from (
+            replace(it, kind="offset", wanted=None) if is_offset and it in surplus else it for it in rows
         )
-        # A retry may tell the time at which it was sent.
-        values = [
-            (path, leaf if "idempot" in path.lower() or not TIME.fullmatch(leaf or "") else "")
-            for path, leaf in (leaves(it.new) if is_idempotent else ())
-        ]
-        kept[(it.table, *values) if is_idempotent else at] = it
-    return tuple(kept.values())
 
 
-def _has_amount(fact: Fact) -> bool:
-    """Tell whether a row has a column for money or goods. Such a row is judged even if its table looks like a log."""
-    return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
-
-
-def _is_log(fact: Fact) -> bool:
-    return bool(_LOGS.search(fact.table) and (_OF_ATTEMPTS.search(fact.table) or not _has_amount(fact)))
-
-
-def _is_last_use(path: str, leaf: str | None) -> bool:
-    return bool(_LAST_USE.search(path) and leaf and (leaf == "<time>" or TIME.fullmatch(leaf)))
-
-
-def _is_transition(fact: Fact) -> bool:
-    """Tell whether a row records a change, by a pair of columns such as old_status and new_status."""
-    paths = {path for path, _ in fact.values}
-    return any(f"new{it.removeprefix('old')}" in paths for it in paths if it.startswith("old"))
-
-
-def _tells_a_change_again(difference: Difference) -> bool:
-    """Return whether a row's only difference is a value in a "new status" column that was expected to be empty.
-
-    Differences in caption columns are ignored.
-    """
-    wanted = dict(difference.wanted.values) if difference.wanted else {}
-    paths = [it for it in difference.paths if not _CAPTION.fullmatch(it)]
-    return bool(paths) and all(_NEW_STATUS.fullmatch(it) and wanted.get(it) is None for it in paths)
-
-
-def _call(fact: Fact) -> tuple[str, ...]:
-    """Return the stub, the method and the path of a call, without ids."""
-    return fact.table, re.sub(r"(?<=/)[^/?]*\d[^/?]*|\?.*", "", fact.change.key)
+def call_of(fact: Fact) -> str:
+    """Return the method and the route of a call to a stub, or "" for a row."""
+    method, _, target = fact.change.key.partition(" ")
+    return f"{method} {route(target)}" if fact.change.store == "stub" else ""

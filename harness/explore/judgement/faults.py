@@ -3,144 +3,167 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
+from crosswind.harness.explore.judgement import words
 from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.judgement.bench import Bench
-from crosswind.harness.explore.judgement.comparison import Match, is_used_token
+from crosswind.harness.explore.judgement.comparison import Match, call_of
+from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading, rows_of
 from crosswind.harness.explore.judgement.learning import Expected
-from crosswind.harness.explore.judgement.replies import admits_failure, answered
-from crosswind.harness.explore.state import Difference, State, differences
-from crosswind.reports.exploration.finding import Finding, Row, Rule
+from crosswind.harness.explore.judgement.replies import answered
+from crosswind.harness.explore.state import Change, Difference, State
+from crosswind.harness.explore.state.differences import column_names
+from crosswind.harness.explore.state.masks import seconds_of, written
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.finding import Finding, Guess, Rule
 from crosswind.reports.exploration.result import Point
 
 # How long a program may wait before it repeats a write whose reply it has lost.
 _BACKOFF_S = 1.2
-# A fault ends one connection, and a restart all of a pool. An application is broken if more runs fail, and for so long.
-_FEW_FAILURES, _MOST_FAILURES, _RECOVER_S = 3, 20, 5.0
-_MOST_ROWS = 20
-
-
-def rows_of(found: Sequence[Difference]) -> list[Row]:
-    return [Row(str(it), *it.rows()) for it in found[:_MOST_ROWS]]
-
-
-def clause(found: Sequence[Difference]) -> str:
-    """Describe the differences in a short phrase, such as "`charges` has the row twice"."""
-    said = [*{it.table: str(it) for it in reversed(found)}.values()][::-1]
-    more = len(said) - 2
-    return f"{said[0]}, {said[1]}, and {more} more differ" if more > 0 else " and ".join(said)
-
-
-def tables_of(found: Sequence[Difference]) -> list[str]:
-    return sorted({it.table for it in found})
+# A fault ends one connection, and a restart all of a pool. An application is broken if more runs fail.
+_FEW_FAILURES, _MOST_FAILURES = 3, 20
+# A time that lies further ahead is rather an expiry, or the present in another time zone, than that of a retry.
+_LATEST_RETRY_S = 3000
 
 
 class UnderFault:
-    """Judges one trial with a fault. excused: a sentence for each difference that was ignored"""
+    """Judges one trial with a fault. excused: remarks on what the rules allow"""
 
     def __init__(self, bench: Bench, expected: Expected, point: Point) -> None:
         self._bench, self._expected, self._point = bench, expected, point
         self._comparison, self._action = expected.comparison, expected.case.actions[0]
-        self._once, self._twice = expected.alone[0], expected.serial[0]
+        self._once = expected.alone[0]
         self._name, self._after = self._action.name, f"after {point}"
         self.excused: list[str] = []
+        # When a wait saw each number of repeats of a background write.
+        self._repeats: dict[int, float] = {}
 
     def judge(self, reply: Reply, *, may_repeat: bool) -> Finding | None:
         """Judge the reply and the stores' state. may_repeat: whether the fault hit a background write"""
         if reply.answer is Answer.NONE:
             return self.not_alive("no-answer", f"{self._name} never answers {self._after}")
-        is_success = not admits_failure(reply, self._once.replies[0]) and not self._is_second_reply(reply)
+        is_success = reply.answer is Answer.SUCCESS
         linger_s = (self._bench.rules.within_s or _BACKOFF_S) if may_repeat else 0.0
         state = self._settle([self._once.state], linger_s, may_be_undone=not is_success)
+        if not (is_success or self._comparison.view(state)):
+            return None
         done = self._match(state, self._once.state)
-        if not done.differences:
-            # A call that was lost on its way to a stub may be cancelled to be safe, and then be made again.
-            undoing = self._comparison.undone(state, self._once.state)
-            if undone := [it for it in undoing if not it.table.startswith(f"{self._point.target}:")]:
-                said = f"its work stays although it has taken it back: {clause(undone)}"
-                return self._finding(
-                    Rule.ATOMIC, f"{self._name} {answered(reply)} {self._after}; {said}", undone
-                )
-            if undoing:
-                self.excused.append(
-                    f"{self._name} can keep its work and call {self._point.target} to take it back;"
-                    " that is right only if the call that the fault hit had no effect"
-                )
-            return None if is_success else self._refused(reply, state)
         if is_success:
-            is_doubled = any(it.kind in ("doubled", "extra") for it in done.differences)
-            is_twice = not is_doubled and not self._comparison.match(state, self._twice.state).differences
-            is_missing = any(it.kind == "missing" for it in done.differences)
-            kind = "missing" if is_missing else "doubled" if is_doubled or is_twice else "different"
-            said = clause(done.differences) + (" as if it had run twice" if is_twice else "")
-            sentence = f"{self._name} {answered(reply)}, but {said}, {self._after}"
-            return self._finding(Rule.ACKNOWLEDGED, sentence, done.differences, kind)
-        return self._atomic(reply, state) if self._comparison.view(state) else None
+            return self._acknowledged(reply, state, done) if done.differences else None
+        is_done = all(it.kind == "doubled" for it in done.unexplained)
+        is_taken_back = any(map(self._comparison.is_unusual, done.differences)) and all(
+            it.store == "stub" for it in self._once.state
+        )
+        is_refused = reply.answer is Answer.REFUSAL and is_done and not is_taken_back
+        if is_refused and (finding := self._refused(reply, state, done)):
+            return finding
+        return self._atomic(reply, state, done) if done.differences else self._expected.refusal_with_work()
 
-    def _is_second_reply(self, reply: Reply) -> bool:
-        """Return whether `reply` rejects a duplicate request, for example with "taken".
-
-        It is compared with the reply that the action got when it was run a second time without faults.
-        """
-        first, second = self._twice.replies
-        is_like = [not self._expected.reply_differences(self._name, reply, it) for it in (first, second)]
-        return (
-            is_like == [False, True]
-            and not self._comparison.match(self._twice.state, self._once.state).differences
+    def _acknowledged(self, reply: Reply, state: State, done: Match) -> Finding:
+        kinds = {it.kind for it in done.unexplained or done.differences}
+        is_twice = (
+            kinds == {"different"}
+            and bool(done.unexplained)
+            and any(not self._match(state, it.state).unexplained for it in self._expected.serial[:1])
         )
 
-    def _refused(self, reply: Reply, state: State) -> Finding | None:
-        if reply.answer is Answer.SUCCESS:
-            self.excused.append(
-                f"{self._name} can do its work and answer with the text of a failure or a repetition"
-            )
-        if reply.answer is not Answer.REFUSAL or not (done := self._match(state, ()).differences):
-            return None
-        if any(it in self._point.label for it in self._comparison.sessions):
-            self.excused.append(
-                f"{self._name} {answered(reply)} when its work was done, and its session not saved"
-            )
-            return None
-        tables = ", ".join(f"`{it}`" for it in tables_of(done))
-        sentence = f"{self._name} {answered(reply)}, but its work in {tables} is done, {self._after}"
-        return self._finding(Rule.REFUSED, sentence, done)
+        def kind_of(kinds: set[str]) -> str:
+            is_doubled = is_twice or kinds & {"doubled", "extra"}
+            return "missing" if "missing" in kinds else "doubled" if is_doubled else "different"
 
-    def _atomic(self, reply: Reply, state: State) -> Finding | None:
-        """Retry the action as a user would, and judge the state that remains."""
-        ends, name = [self._once.state, self._twice.state], self._name
-        if self._is_scripts_own(state):
+        admits = words.admits_failure(reply, self._once.replies[0])
+        is_half = admits and self._match(state, ()).suspects
+        retried = self._atomic(reply, state, done) if is_half else None
+        if admits and (not retried or retried.guess):
+            done = done.guessing("the text of the reply seems to report the failure", is_by_name=True)
+        end = f"{' as if it had run twice' if is_twice else ''}, {self._after}"
+        finding = self._finding(Rule.ACKNOWLEDGED, f"{answered(reply)}, but", done, end, kind_of({*kinds}))
+        former = replace(finding, kind=kind_of({it.kind for it in done.suspects}))
+        if done.doubted:
+            former = replace(finding, rule=Rule.ATOMIC, kind="")
+        finding.aliases += aliases(former, self._expected.case) + (retried.aliases if retried else [])
+        return finding
+
+    def _refused(self, reply: Reply, state: State, done: Match) -> Finding | None:
+        if self._once.replies[0].answer is Answer.REFUSAL:
             return None
-        left = self._comparison.view(state)
-        lasting = self._comparison.view(self._once.state)
-        again = self._retry()
-        is_refused = admits_failure(again, self._once.replies[0]) or self._is_second_reply(again)
-        locks = [it for it in left if it.change.expires and it not in lasting and it.kind == "insert"]
-        if is_refused and locks:
+        work = self._comparison.match(state, ())
+        if not work.unexplained:
+            return None
+        # What is missing from the work looks harmless. If the fault hit just that, it may explain the refusal.
+        if any(it.table in self._point.label and it.kind == "missing" for it in done.differences):
+            work = work.guessing("the request may only have been unable to save its session")
+        first = leading(work, [self._point.label])
+        tables = ", ".join(dict.fromkeys(f"`{it.table}`" for it in first))
+        sentence = f"{self._name} {answered(reply)}, but its work in {tables} is done, {self._after}"
+        return finding_of(Rule.REFUSED, self._expected.case, sentence, work, first)
+
+    def _atomic(self, reply: Reply, state: State, done: Match) -> Finding | None:
+        """Retry the action as a user would, and judge the state that remains."""
+        name, failed = self._name, f"{answered(reply)} {self._after}"
+        ends = [it.state for it in (self._once, *self._expected.serial[:1])]
+        if len(self._bench.calls()) > len(self._once.calls) and not self._match(state, ends[-1]).unexplained:
+            return self._own_retry(failed, done)
+        stops = [self._match(state, it) for it in self._expected.between_calls]
+        if any(not it.differences for it in stops):
             self.excused.append(
-                f"{name} can leave `{locks[0].table}` behind, and is refused until that expires"
+                f"{name} can end between two of its requests, and leave the work of the first"
             )
-            self._bench.stores.expire({it.table for it in locks})
+            return None
+        left, lasting = self._comparison.view(state), self._comparison.view(self._once.state)
+        again = self._retry()
+        locks = {it.table for it in left if it.change.expires and it not in lasting and it.kind == "insert"}
+        if locks and (again.answer is not Answer.SUCCESS or self._is_unchanged(state)):
+            self.excused.append(f"{name} can leave `{min(locks)}` behind, and is refused until that expires")
+            self._bench.stores.expire(locks)
             again = self._retry()
         retried = self._settle(ends, 0.0, may_be_undone=False)
-        matches = [self._comparison.match(retried, it) for it in ends]
-        if healed := next((it for it in matches if not it.differences), None):
-            self.excused += healed.excused
-            if half := self._comparison.match(state, ()).differences:
-                tables = ", ".join(f"`{it}`" for it in tables_of(half))
-                self.excused.append(f"{name} can fail with only {tables} changed; a retry completes the work")
-            return None
-        if is_used_token(left):
-            self.excused.append(
-                f"{name} can use up its token and then fail, so that the user needs a new one"
-            )
-            return None
         # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
-        found = min((it.differences for it in matches), key=len)
-        if not self._comparison.match(state, ()).differences:  # only an excused row can be in the way
-            found = differences(self._comparison.view(retried), lasting)
-        sentence = f"{name} {answered(reply)} {self._after}; its retry {answered(again)}, and {clause(found)}"
-        return self._finding(Rule.ATOMIC, sentence, found)
+        matches = sorted((self._match(retried, it) for it in ends), key=lambda it: it.distance)
+        if not (found := matches[0]).differences:
+            tables = ", ".join(sorted({f"`{it.table}`" for it in left}))
+            self.excused.append(f"{name} can fail with only {tables} changed; a retry completes the work")
+            return None
+        undone = Counter(it.table for it in done.differences if self._undoes(it) for _ in range(it.count))
+        for it in found.suspects:
+            # The failed request has made this call once, and our own retry has made it again.
+            if it.is_surplus and it.wanted and it not in done.differences and it.count <= undone[it.table]:
+                found.differences[it] = Guess(
+                    "the failed request seems to have taken its call back", True, False
+                )
+        other = next((it for it in (*matches, *stops) if found.suspects and not it.suspects), None)
+        if other:
+            text = f"the state also reads as sound, except that {clause(other.differences)}"
+            found = found.guessing(text, is_by_name=True)
+        elif all(it.kind == "touch" or words.uses_up_token(it) for it in left) and any(
+            map(words.uses_up_token, left)
+        ):
+            found = found.guessing("the user may only need a new token", is_by_name=True)
+        finding = self._finding(Rule.ATOMIC, f"{failed}; its retry {answered(again)}, and", found)
+        finding.rows += rows_of(other.differences) if other else []
+        former = min((it.suspects for it in matches), key=len)
+        finding.aliases += aliases(
+            replace(finding, tables=[*{it.table for it in former}]), self._expected.case
+        )
+        return finding
+
+    def _is_unchanged(self, state: State) -> bool:
+        now = self._bench.settle(lambda _: self._bench.pause_s, self._bench.within_s)
+        return not self._comparison.match(now, state).unexplained
+
+    def _own_retry(self, failed: str, done: Match) -> Finding:
+        """Judge an action that has retried by itself, and has left the work of two runs."""
+        requests = (it for it in self._bench.traffic.messages if (it.source, it.side) == (CLIENT, "request"))
+        keys = Counter((it.label, it.note) for it in requests if it.note.startswith("idempotency key"))
+        if max(keys.values(), default=0) > 1:
+            return self._finding(
+                Rule.ATOMIC, f"{failed}; it retried with the same idempotency key, and", done
+            )
+        done = done.guessing("without an idempotency key, the application may be unable to recognise a retry")
+        return self._finding(Rule.ATOMIC, f"{failed}; it retried by itself, and", done, kind="retried")
 
     def _retry(self) -> Reply:
         left = self._comparison.view(self._bench.read())
@@ -150,22 +173,6 @@ class UnderFault:
             if again.answer is not Answer.ERROR or self._comparison.view(self._bench.read()) != left:
                 break
         return again
-
-    def _is_scripts_own(self, state: State) -> bool:
-        """Tell whether the action's own requests explain a state, so that the application is not to blame.
-
-        An action may retry by itself, and an action with several requests may stop before its last one.
-        """
-        calls, usual = self._bench.calls(), self._once.calls
-        if len(calls) > len(usual) and not self._comparison.match(state, self._twice.state).differences:
-            self.excused.append(f"{self._name} retries by itself, and its work is then done twice")
-            return True
-        if any(not self._comparison.match(state, it).differences for it in self._expected.between_calls):
-            self.excused.append(
-                f"{self._name} can end between two of its requests, and leave the work of the first"
-            )
-            return True
-        return False
 
     def stays_alive(self, runs: int, *, is_known_to_break: bool) -> Finding | None:
         """Check that the application still works after a fault. Return a finding if it does not.
@@ -180,14 +187,14 @@ class UnderFault:
                 continue
             failures, streak, runs = failures + 1, 0, max(runs, 10)
             first_s = first_s or time.monotonic()
-            is_lasting = time.monotonic() - first_s >= _RECOVER_S and failures > 1
+            is_lasting = time.monotonic() - first_s >= self._bench.recover_s and failures > 1
             if is_known_to_break or (is_lasting and (failures > most or not problem[2])):
                 finding = self.not_alive(
                     "", f"{self._after}, {self._name} keeps failing without a fault: {problem[0]}"
                 )
                 finding.rows = rows_of(problem[1])
                 return finding
-            time.sleep(_RECOVER_S / _MOST_FAILURES * problem[2])
+            time.sleep(self._bench.recover_s / _MOST_FAILURES * problem[2])
         if failures:
             self.excused.append(
                 f"after a fault on {self._point.link}, later requests can fail before they work again"
@@ -199,18 +206,22 @@ class UnderFault:
 
         Otherwise return a description, the rows that differ, and whether the failure showed without any waiting.
         """
-        bench, usual = self._bench, self._once.replies[0]
+        bench = self._bench
         bench.reset(self._expected.case.start, restarts=False)
         reply = bench.perform(self._action)
         if bench.rules.restart:  # the roles remember the run before, so only an error tells something
             bench.settle(lambda _: bench.pause_s, bench.within_s)
-            if reply.answer in (Answer.SUCCESS, Answer.REFUSAL, self._twice.replies[1].answer):
+            if reply.answer in (Answer.SUCCESS, Answer.REFUSAL, self._expected.serial[0].replies[1].answer):
                 return None
-        if admits_failure(reply, usual):
+        if reply.answer is not self._once.replies[0].answer:
             return f"it {answered(reply)}", [], reply.answer is not Answer.NONE
         state = self._settle([self._once.state], 0.0, may_be_undone=False)
-        found = self._comparison.match(state, self._once.state).differences
-        return (f"it {answered(reply)}, but {clause(found)}", found, False) if found else None
+        match = self._comparison.match(state, self._once.state)
+        if found := match.unexplained:
+            return f"it {answered(reply)}, but {clause(found)}", found, not (state or bench.is_late)
+        if match.differences:
+            self.excused.append(f"in a run after a fault on {self._point.link}, {clause(match.differences)}")
+        return None
 
     def not_alive(self, kind: str, sentence: str) -> Finding:
         return Finding(Rule.ALIVE, self._point.faults[-1].link.replace(" ", ""), sentence, kind=kind)
@@ -219,24 +230,67 @@ class UnderFault:
         bench = self._bench
 
         def patience(state: State) -> float | None:
+            if may_be_undone and not self._comparison.view(state):
+                return max(linger_s, bench.pause_s)
             matches = [self._comparison.match(state, it) for it in ends]
             if any(it.is_exact for it in matches):
                 return linger_s
-            if may_be_undone and not self._comparison.view(state):
-                return max(linger_s, bench.pause_s)
-            return bench.quiet_s if self._expected.is_confirmed(matches[0]) else None
+            if bench.is_late:
+                polls = {it.label for it in bench.idle}
+                writes = Counter(it.label for it in bench.late_work() if it.label not in polls)
+                writes -= Counter(it.label for it in self._once.messages)
+                self._repeats.setdefault(max(writes.values(), default=0), time.monotonic())
+            is_known = len(self._repeats) < 3 and any(map(self._expected.is_confirmed, matches))
+            return bench.quiet_s if is_known else None
 
+        self._repeats = {}
         return bench.settle(patience, bench.within_s)
 
     def _match(self, state: State, wanted: State) -> Match:
+        """Compare two states. A refund or the like does not look harmless if the work stays, and was done only once."""
         match = self._comparison.match(state, wanted)
-        self.excused += [] if match.differences else match.excused
+        if wanted and not any(it.kind in ("doubled", "offset") for it in match.differences):
+            # A call that was lost on its way to a stub may be cancelled to be safe, and then be made again.
+            hit = f"{self._point.target}:"
+            match.doubted = [
+                it for it in match.differences if self._undoes(it) and not it.table.startswith(hit)
+            ]
         return match
 
-    def _finding(self, rule: Rule, sentence: str, found: Sequence[Difference], kind: str = "") -> Finding:
-        finding = Finding(rule, self._name, sentence, tables_of(found), kind, rows_of(found))
-        if self._bench.is_late and any(it.kind in ("missing", "different") for it in found):
-            finding.hint = (
-                f"If a worker mends this later than after {self._bench.within_s:g} s, raise within_s."
-            )
+    def _undoes(self, difference: Difference) -> bool:
+        name = call_of(difference.fact) or difference.table
+        return self._comparison.is_unusual(difference) and bool(words.UNDOES.search(name))
+
+    def _is_retrying(self, found: Sequence[Difference]) -> bool:
+        """Tell whether a worker keeps repeating a write, or has stored a time for its next try."""
+        times = [*self._repeats.values()]
+        # A backoff doubles its pauses, give or take.
+        if len(times) > 2 and time.monotonic() - times[-1] < max(1.0, 3 * (times[-1] - times[-2])):
+            return True
+        return bool(_due(it.got.change for it in found if it.got) - _due(self._once.state))
+
+    def _finding(self, rule: Rule, start: str, match: Match, end: str = "", kind: str = "") -> Finding:
+        first = leading(match, [self._point.label, *(it.label for it in self._once.messages)])
+        sentence = f"{self._name} {start} {clause(first)}{end}"
+        finding = finding_of(rule, self._expected.case, sentence, match, first, kind)
+        kinds, wait = {it.kind for it in match.unexplained}, f"{self._bench.within_s:g} s"
+        if match.doubted:
+            finding.hint = "The work stays, although the application seems to have taken it back."
+        if self._bench.is_late and kinds & {"missing", "different"}:
+            finding.hint = f"If a worker mends this later than after {wait}, raise within_s."
+            is_lacking = "missing" in kinds and "doubled" not in kinds
+            if is_lacking and self._is_retrying([*match.differences]):
+                finding.gap = (
+                    f"a worker was still retrying after {wait}; raise within_s, or shorten its backoff"
+                )
         return finding
+
+
+def _due(changes: Iterable[Change]) -> set[tuple[str, str]]:
+    """Return the tables and paths that have got a time in the near future."""
+    return {
+        (it.table, column_names([path])[0])
+        for it in changes
+        for path, leaf in written(it)[1].items()
+        if 0 < (seconds_of(leaf) or 0) - time.time() < _LATEST_RETRY_S
+    }

@@ -1,4 +1,4 @@
-"""Interprets the reply of an action: its HTTP status, and whether it reports a failure."""
+"""Interprets the reply of an action: its HTTP status, and the words for it."""
 
 from __future__ import annotations
 
@@ -12,12 +12,6 @@ _HTTP = re.compile(r"(GET|HEAD|OPTIONS|POST|PUT|PATCH|DELETE) /.*?(?: -> (\d{3})
 _READS = ("GET", "HEAD", "OPTIONS")
 # With these statuses a server or a gateway says that it has stopped waiting, and not that it has refused.
 _TIMEOUTS = ("408", "499")
-_FAILURE = re.compile(
-    r"errors?|err|fail\w*|false|no|not|cannot|unable|wrong|sorry|busy|again|unavailable|exception|invalid|denied"
-    r"|declined|rejected|conflict|timeout|pending|retry\w*|later"
-)
-# A name in JSON whose value says that there is nothing of that kind, as in "error": null.
-_EMPTY_MEMBER = re.compile(r'"\w+"\s*:\s*(null|\[\]|\{\}|"")')
 
 
 def http_calls(labels: Sequence[str]) -> list[tuple[str, str]]:
@@ -43,17 +37,6 @@ def with_status(reply: Reply, labels: Sequence[str]) -> Reply:
     if reply.answer is Answer.SUCCESS:
         return replace(reply, status=statuses[-1])
     return replace(reply, status=f"{statuses[-1]} ({reply.status})" if reply.status else statuses[-1])
-
-
-def admits_failure(reply: Reply, usual: Reply) -> bool:
-    """Tell whether a reply reports a failure.
-
-    A successful reply counts too if its text has a word for failure that the usual reply lacks, as in {"ok": false}.
-    """
-    if reply.answer is not Answer.SUCCESS:
-        return True
-    now, before = ({*re.findall(r"[a-z]+", _EMPTY_MEMBER.sub("", it.text).lower())} for it in (reply, usual))
-    return any(map(_FAILURE.fullmatch, now - before))
 
 
 def answered(reply: Reply) -> str:

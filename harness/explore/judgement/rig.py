@@ -17,7 +17,7 @@ from crosswind.harness.scripted import App
 class Rig:
     """Starts the cluster when it is needed, and learns each case once on it.
 
-    confirmed: the names of the findings so far. controlled: those that have had a run without faults beside them
+    confirmed: the names of the findings so far
     patient:   the links whose callers never give up. probed: the checks that are made only once
     gaps:      the data that cannot be read or reset, also on earlier clusters
     keeps_cluster: whether the cases have ids and snapshots of this cluster, so that no other cluster can run them
@@ -32,7 +32,6 @@ class Rig:
         self.patience_s = (options.watch_s or WATCH_S) + PATIENCE_S
         self.keeps_cluster = self.has_unverified_trials = False
         self.confirmed: set[str] = set()
-        self.controlled: set[str] = set()
         self.patient: set[str] = set()
         self.probed: set[tuple[object, ...]] = set()
         self._expected: dict[str, Expected] = {}

@@ -123,12 +123,12 @@ class CaseRunner:
                 self.cluster.end()
         elif finding.rule is Rule.ALIVE:
             self.bench.restart(self.bench.programs)
-        if finding.name in self.rig.controlled | self.rig.confirmed:
+        if expected.controlled.issuperset(finding.names):
             expected.broken.update(finding.tables)
         elif not is_gone and (expected.broken or expected.learn_again()):
             expected.broken.clear()  # a new finding needs the whole wait for late work
             return self._judged(point, run)
-        self.rig.controlled.add(finding.name)
+        expected.controlled.update(finding.names)
         return trial
 
     def _under_fault(self, point: Point, trial: Trial) -> Finding | None:
@@ -180,7 +180,7 @@ class CaseRunner:
         broken = judge.stays_alive(runs, is_known_to_break=is_known)
         if broken and finding:
             bench.restart(bench.programs)
-        return finding or broken
+        return broken.beside(finding) if broken else finding
 
     @property
     def _patience_s(self) -> float:
@@ -289,6 +289,6 @@ class CaseRunner:
             trace.doubts["an order held a request until timeout_s had passed, so it was not judged"] = None
             self.bench.settle(lambda _: self.bench.quiet_s, self.bench.within_s)
             return None
-        race = Race(self.bench, self.expected, replies)
+        race = Race(self.bench, self.expected, replies, trace.deadlock)
         trial.excused = race.excused
         return race.judge()

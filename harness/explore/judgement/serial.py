@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 
+from crosswind.harness.explore.judgement import words
 from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.judgement.bench import Bench
-from crosswind.harness.explore.judgement.faults import clause, rows_of, tables_of
-from crosswind.harness.explore.judgement.learning import Expected, said
-from crosswind.harness.explore.judgement.replies import admits_failure, answered
+from crosswind.harness.explore.judgement.comparison import Match
+from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading
+from crosswind.harness.explore.judgement.learning import Expected, as_state
+from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import State, show
-from crosswind.reports.exploration.finding import Finding, Row, Rule
+from crosswind.harness.explore.state.differences import column_names
+from crosswind.harness.explore.state.masks import id_in, written
+from crosswind.nemesis.nemesis import CLIENT
+from crosswind.reports.exploration.finding import Finding, Guess, Part, Row, Rule
 
-_DELETES = re.compile(r"(?<![a-z])(delete|remove|destroy|discard|log_?out|unsubscribe)", re.IGNORECASE)
-_FLAG = re.compile(r"delet|remov|activ|enabled|subscribed|visible|hidden|stat(us|e)|^is_", re.IGNORECASE)
-_DURATION = re.compile(r"(took|elapsed|duration|latency|_ms)$", re.IGNORECASE)
+_PLACES = (0, 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,10 +30,13 @@ class _End:
 
 
 class Race:
-    """Judges one order of a race. excused: a sentence for each difference that was ignored"""
+    """Judges one order of a race. deadlock: its description, if any. excused: remarks on what the rules allow"""
 
-    def __init__(self, bench: Bench, expected: Expected, replies: Sequence[Reply]) -> None:
-        self._bench, self._expected, self._replies = bench, expected, replies
+    def __init__(
+        self, bench: Bench, expected: Expected, replies: Sequence[Reply], deadlock: str = ""
+    ) -> None:
+        self._bench, self._expected, self._deadlock = bench, expected, deadlock
+        self._replies = replies
         self._names = [it.name for it in expected.case.actions]
         self._usual = [it.replies[0] for it in expected.alone]
         (a, b), (ab, ba) = expected.alone, expected.serial
@@ -47,66 +52,179 @@ class Race:
         self.excused: list[str] = []
 
     def judge(self) -> Finding | None:
-        case, comparison = self._expected.case.name, self._expected.comparison
         if any(it.answer is Answer.NONE for it in self._replies):
-            return Finding(Rule.ALIVE, case, f"{self._both()} within timeout_s")
-        allowed = [
-            it for it in (*self._serial, *self._aborted) if all(self._fits(it, place) for place in (0, 1))
-        ]
+            finding = Finding(Rule.ALIVE, self._expected.case.name, f"{self._both()} within timeout_s")
+            finding.aliases = aliases(finding, self._expected.case)
+            return finding
+        allowed = [it for it in (*self._serial, *self._aborted) if not self._misfits(it)]
 
         def patience(state: State) -> float | None:
-            matches = [comparison.match(state, it.state, in_race=True) for it in allowed or self._serial]
+            matches = [self._match(state, it) for it in allowed or self._serial]
             if any(it.is_exact for it in matches):
                 return self._bench.pause_s
             return self._bench.quiet_s if any(map(self._expected.is_confirmed, matches)) else None
 
         state = self._bench.settle(patience, self._bench.within_s)
-        matches = [(comparison.match(state, it.state, in_race=True), it) for it in allowed]
-        for match, end in sorted(matches, key=lambda it: len(it[0].excused)):
-            if not match.differences:
-                self.excused += [*match.excused, *self._notes(end)]
-                return None
-        found, nearest = min(
-            ((comparison.match(state, it.state, in_race=True).differences, it) for it in self._serial),
-            key=lambda it: (len(it[0]), sum(not self._fits(it[1], place) for place in (0, 1))),
-        )
-        if not found and self._both_delete():
-            self.excused.append(f"{case}: both can succeed, and the row is deleted either way")
-            return None
-        if found:
-            sentence = f"{self._both()}, but {clause(found)}, unlike in any serial order"
-            return Finding(Rule.SERIAL, case, sentence, tables_of(found), rows=rows_of(found))
-        tables = ", ".join(f"`{it}`" for it in self._expected.changes[:3])
-        sentence = f"{self._both()}, but no serial order gives these replies with this state of {tables}"
-        rows = [
-            Row(
-                f"the reply of {'AB'[place]}, {self._names[place]}",
-                self._shown(place, got),
-                self._shown(place, wanted),
-            )
-            for place, (got, wanted) in enumerate(zip(self._replies, nearest.replies, strict=True))
-            if wanted
+        ends = [
+            (self._match(state, it), it) for it in (*self._serial, *self._aborted) if self._is_possible(it)
         ]
-        return Finding(
-            Rule.SERIAL, case, sentence, ["replies"], rows=[it for it in rows if it.found != it.expected]
+        match, end = min(
+            ends, key=lambda it: (len(it[0].unexplained), len(self._misfits(it[1])), it[0].distance)
+        )
+        found = [
+            self._of_state(state, match) if match.differences else None,
+            self._of_replies(state, end) if self._misfits(end) else None,
+            self._of_errors(end),
+        ]
+        if not (findings := sorted(filter(None, found), key=lambda it: bool(it.guess))):
+            self.excused += self._notes(end)
+            return self._expected.refusal_with_work()
+        first, *others = findings
+        for it in others:
+            first.sentence += "" if it.rows else f"; {it.sentence}"
+            first.parts, first.rows, first.hint = (
+                first.parts + it.parts,
+                first.rows + it.rows,
+                first.hint or it.hint,
+            )
+        return first
+
+    def _match(self, state: State, end: _End) -> Match:
+        return self._expected.comparison.match(state, end.state, in_race=True)
+
+    def _is_possible(self, end: _End) -> bool:
+        """Tell whether an outcome has the work of each action that has succeeded."""
+        return all(end.replies[at] or self._fits(None, at) for at in _PLACES)
+
+    def _of_state(self, state: State, match: Match) -> Finding:
+        for end in (*self._serial, *self._aborted) if match.suspects else ():
+            misfits = self._misfits(end)
+            admits = all(not end.replies[at] and self._admits_failure(at) for at in misfits)
+            if admits and not (other := self._match(state, end)).suspects:
+                text = f"the state also reads as sound, except that {clause(other.differences)}"
+                match = match.guessing(
+                    "a reply seems to report the failure" if misfits else text, is_by_name=True
+                )
+        writes = (it for run in self._expected.alone for it in run.messages if it.source != CLIENT)
+        first = leading(match, (it.label for it in writes if it.side == "reply" and not it.harmless))
+        sentence = f"{self._both()}, but {clause(first)}, unlike in any serial order"
+        finding = finding_of(Rule.SERIAL, self._expected.case, sentence, match, first)
+        former = min((self._match(state, it).suspects for it in self._serial), key=len)
+        finding.aliases += aliases(
+            replace(finding, tables=[*{it.table for it in former}]), self._expected.case
+        )
+        return finding
+
+    def _admits_failure(self, place: int) -> bool:
+        return words.admits_failure(self._replies[place], self._usual[place])
+
+    def _of_replies(self, state: State, end: _End) -> Finding | None:
+        """Judge replies that do not fit the outcome which is nearest to the state."""
+        expected, rows, paths, kind = self._expected, [], set[str](), "different"
+        guess = "only the replies differ, and they may show the state of a moment later"
+        for at in self._misfits(end):
+            name, got, wanted = self._names[at], self._replies[at], end.replies[at]
+            assert wanted
+            differing = {path for it in expected.reply_differences(name, got, wanted) for path in it.paths}
+            paths |= differing if got.status == wanted.status else {"status"}
+            rows.append(Row(f"the reply of {'AB'[at]}, {name}", *self._shown(at, got, wanted, differing)))
+            rest = expected.comparison.match(end.state, expected.alone[1 - at].state)
+            writes = bool(expected.comparison.view(expected.alone[at].state))
+            is_refused = wanted.answer is not Answer.SUCCESS
+            # In the serial order this action comes too late and does nothing, but here it claims to have won.
+            claims = writes and self._is_like(at, got, self._usual[at])
+            if got.answer is Answer.REFUSAL:
+                kind, guess = "refused", ""
+            elif is_refused or (claims and not rest.unexplained and not got.is_prose):
+                kind, guess = "both-won", ""
+            elif claims and (words.admits_failure(wanted, got) if got.is_prose else not rest.suspects):
+                guess = ""
+        requests = [
+            " ".join([name, *it.calls[-1:]]) for name, it in zip(self._names, expected.alone, strict=True)
+        ]
+        if kind == "both-won" and self._name_one_row(state):
+            guess = "both replies name the one new row"
+            if self._names[0] == self._names[1]:
+                self.excused.append(f"{expected.case.name}: both can succeed, and {guess}")
+                return None
+        elif kind == "both-won" and words.only_delete(requests, [*expected.comparison.view(state)]):
+            guess = "both seem to delete, and the row is gone either way"
+        tables = ", ".join(f"`{it}`" for it in expected.changes[:3])
+        sentence = f"{self._both()}, but no serial order gives these replies with this state of {tables}"
+        finding = self._finding(sentence, "replies", rows)
+        columns = tuple(column_names(paths)) if kind == "different" else ()
+        why = Guess(guess, is_by_name=True, is_general=False) if guess else None
+        finding.parts = [
+            Part(finding.name, f"replies:{kind}", "no serial order gives the replies", columns, why)
+        ]
+        return finding
+
+    def _name_one_row(self, state: State) -> bool:
+        """Tell whether both replies hold the generated id of the same new row."""
+        masks, (first, second) = self._expected.comparison.masks, self._replies
+        [fact] = masks.view(as_state(self._names[0], first))
+        ids = {
+            id_in(leaf) for path, leaf in written(fact.change)[1].items() if leaf and masks.varies(fact, path)
+        }
+        others = {id_in(it) for it in written(as_state("", second)[0])[1].values() if it}
+        return any(id_in(it.key) in ids & others for it in state if not it.old)
+
+    def _of_errors(self, end: _End) -> Finding | None:
+        """Judge a 5xx or a deadlock. A request may give way if it says so, and leaves nothing."""
+        messages = [it for it in self._bench.traffic.messages if it.side == "reply"]
+        may_retry = any(it.source == CLIENT and it.note == "Retry-After" for it in messages)
+        is_handled = is_broken = False
+        for at, reply in enumerate(self._replies):
+            if reply.answer is Answer.REFUSAL or (
+                reply.status == "503" and may_retry and self._left_nothing(end, at)
+            ):
+                is_handled = True
+            elif reply.answer is Answer.ERROR and reply.status.startswith(("5", "with a broken")):
+                usual = (it.replies[at] for it in self._serial)
+                is_broken |= not any(it and it.status == reply.status for it in usual)
+        if not (is_broken or (self._deadlock and not is_handled)):
+            return None
+        errors = [
+            f"{it.server_error} at {it.label.partition(' -> ')[0]}" for it in messages if it.server_error
+        ]
+        cause = self._deadlock or "".join(errors[:1])
+        sentence = f"{self._both()}, unlike in any serial order" + (f": {cause}" if cause else "")
+        finding = self._finding(sentence, "deadlock" if self._deadlock else "error", [])
+        finding.hint = "Retry the work, or answer 409, or 503 with Retry-After."
+        return finding
+
+    def _left_nothing(self, end: _End, place: int) -> bool:
+        return (
+            not end.replies[place] or not self._match(self._expected.alone[1 - place].state, end).unexplained
         )
 
-    def _fits(self, end: _End, place: int) -> bool:
-        """Tell whether an action's reply is consistent with a possible outcome of the race.
+    def _finding(self, sentence: str, what: str, rows: list[Row]) -> Finding:
+        finding = Finding(Rule.SERIAL, self._expected.case.name, sentence, [what], rows=rows)
+        finding.aliases = aliases(finding, self._expected.case)
+        return finding
 
-        An error reply is consistent with every outcome.
-        """
-        reply, wanted = self._replies[place], end.replies[place]
+    def _misfits(self, end: _End) -> list[int]:
+        return [at for at in _PLACES if not self._fits(end.replies[at], at)]
+
+    def _fits(self, wanted: Reply | None, place: int) -> bool:
+        """Tell whether an action's reply is consistent with an expected one. An error is consistent with all."""
+        reply = self._replies[place]
         if wanted is None:
-            return admits_failure(reply, self._usual[place])
+            # A refusal may have work of its own, as when it counts a failed login.
+            usual = self._usual[place]
+            return reply.answer is not Answer.SUCCESS and (reply.answer, reply.status) != (
+                usual.answer,
+                usual.status,
+            )
         if reply.answer is Answer.ERROR or reply.answer is wanted.answer is Answer.REFUSAL:
             return True
-        if (reply.answer, reply.status) != (wanted.answer, wanted.status):
-            return False
-        if reply.is_prose:
-            return admits_failure(reply, self._usual[place]) == admits_failure(wanted, self._usual[place])
-        found = self._expected.reply_differences(self._names[place], reply, wanted)
-        return all(it.paths and all(map(_DURATION.search, it.paths)) for it in found)
+        # A page shows much that varies. It is wrong only if it is the page of a first request, and should not be.
+        is_other_page = reply.is_prose and not self._is_like(place, reply, self._usual[place])
+        return self._is_like(place, reply, wanted) or (is_other_page and reply.status == wanted.status)
+
+    def _is_like(self, place: int, reply: Reply, other: Reply) -> bool:
+        is_same = (reply.answer, reply.status) == (other.answer, other.status)
+        return is_same and not self._expected.reply_differences(self._names[place], reply, other)
 
     def _notes(self, end: _End) -> list[str]:
         notes, case = [], self._expected.case.name
@@ -119,27 +237,19 @@ class Race:
                 notes.append(f"{case}: the page of {name} can differ from that of a serial order")
         return notes
 
-    def _both_delete(self) -> bool:
-        """Tell whether both actions asked to delete something. Using a voucher or reducing a stock does not count."""
-        view = self._expected.comparison.view(self._expected.alone[0].state)
-        changes = [it for it in view if it.kind != "insert"]
-        only_counts = bool(changes) and all(
-            it.values
-            and all((leaf or "")[-1:].isdigit() and not _FLAG.search(path) for path, leaf in it.values)
-            for it in changes
-        )
-        return not only_counts and all(
-            reply.answer is Answer.SUCCESS and _DELETES.search(" ".join([name, *run.calls[-1:]]))
-            for name, reply, run in zip(self._names, self._replies, self._expected.alone, strict=True)
-        )
-
     def _both(self) -> str:
         (a, b), (first, second) = self._names, map(answered, self._replies)
         who = f"two concurrent runs of {a}" if a == b else f"{a} and a concurrent {b}"
         return f"{who} both {first}" if first == second else f"of {who}, one {first} and one {second}"
 
-    def _shown(self, place: int, reply: Reply) -> str:
-        texts = (
-            [] if reply.is_prose else self._expected.comparison.masks.view(said(self._names[place], reply))
+    def _shown(self, place: int, got: Reply, wanted: Reply, first: Collection[str]) -> list[str]:
+        """Return a line for each of two replies. A page may hold anything, so its text is left out."""
+        a, b = (
+            self._expected.comparison.masks.fact(*as_state(self._names[place], it)) for it in (got, wanted)
         )
-        return ", ".join([answered(reply), *(show(it).removeprefix("insert ") for it in texts)])
+        assert a and b
+        pages = "a page", "another page"
+        return [
+            f"{answered(reply)}, {page if reply.is_prose else show(own, first, other).removeprefix('insert ')}"
+            for reply, own, other, page in zip((got, wanted), (a, b), (b, a), pages, strict=True)
+        ]

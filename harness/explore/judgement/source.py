@@ -7,8 +7,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 
-from crosswind.harness.explore.judgement.side_effects import Watch
-
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
@@ -18,6 +16,7 @@ from crosswind.harness.explore.judgement.learning import NotJudged
 from crosswind.harness.explore.judgement.planner import CasePlanner
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.side_effects import Watch
 from crosswind.harness.explore.races.source import RaceSource
 from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.runner import FailsWithoutFault
@@ -28,7 +27,7 @@ from crosswind.harness.explore.state import StoreError
 from crosswind.harness.scripted import Crashed
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
-from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line
+from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line, found_line
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
     CASES,
@@ -137,9 +136,7 @@ class CaseSource:
             return
         trial.case = self.case.title
         if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):
-            self._shared.progress.say(
-                f"{'known' if finding.is_known else 'FOUND'} {finding.rule}: {finding.sentence}"
-            )
+            self._shared.progress.say(found_line(finding))
         if trial.finding and trial.outcome is Outcome.FAIL:
             rig.confirmed.update(trial.finding.names)
             # With a baseline, the order must not depend on what has been accepted.
@@ -211,7 +208,7 @@ class CaseSource:
         has_shown = result.failed or (result.overlapped if self.is_race else result.account.count(unit).tried)
         if self._has(whole.failures):
             entry.validity = Validity.NO
-        elif result.having(Outcome.FLAKY):
+        elif self._has(whole.unconfirmed):
             entry.validity = Validity.UNKNOWN
         elif has_shown:
             entry.validity = result.account.validity(unit, allow_gaps=whole.allow_gaps)

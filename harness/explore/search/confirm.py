@@ -38,7 +38,9 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
         trial.outcome = Outcome.FLAKY
         trial.notes.append(f"not confirmed, since each repetition missed a deadline {again.doubt}")
         return first
-    if again.trial.outcome is Outcome.FAIL:
+    # A difference that looks harmless does not confirm a finding.
+    one, other = trial.finding, again.trial.finding
+    if again.trial.outcome is Outcome.FAIL and not (one and other and other.guess and not one.guess):
         if trial.point and not (again.trial.hit or trial.order):
             raise FailsWithoutFault(replace(again.trial, point=None))
         return again

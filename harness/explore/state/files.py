@@ -11,10 +11,7 @@ from crosswind.harness.explore.state.tracker import Change, Delta, Store, StoreE
 
 
 class Calls:
-    """Tracks a stub's calls as table rows.
-
-    As in a real API, identical calls with the same Idempotency-Key count as one call.
-    """
+    """Tracks a stub's calls as table rows."""
 
     def __init__(self, store: Store) -> None:
         if store.file is None:
@@ -26,7 +23,7 @@ class Calls:
 
     def delta(self) -> Delta:
         lines = Counter(self._file.read_text().split("\n")[:-1])  # the last one may be half written
-        return {(self._table, it): 1 if json.loads(it).get("idempotency") else n for it, n in lines.items()}
+        return {(self._table, it): count for it, count in lines.items()}
 
     def restore(self, wanted: Delta) -> None:
         self._file.write_text("".join(f"{line}\n" * count for (_, line), count in wanted.items()))

@@ -6,7 +6,7 @@ import json
 import math
 import re
 import time
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -24,11 +24,16 @@ _NUMBER = re.compile(r"(?:(?<!\w)-|(?<![^\W_]))\d+(?:\.\d+)?(?:[eE][-+]?\d+)?(?!
 _LONG = re.compile(r"[\w+/=-]{16,}", re.ASCII)
 _WORDS = re.compile(r"(?:[A-Z]?[a-z]{2,}+|[A-Z]{2,}+(?![a-z])|[-_/=]|(?<=[-_/=])\w{1,6}+(?![^\W_]))+")
 _FIRST_WORDS = re.compile(r"(?:[a-z]{3,}[-_/=])*")
+_FRACTION = re.compile(r"\.\d*[1-9]|^\d{10}0*[1-9]")
 _DAY_S = 86400
 # How much of a value is masked: its times, also its numbers, also its long words, or all of it.
 _TIMES, _NUMBERS, _TOKENS, _ALL = range(4)
+# A trial compares its state with a few others, again and again.
+_KEPT_VIEWS = 8
 
 Leaf = str | None
+# {(table, key, path): (the old time, the new time)}
+_Moves = dict[tuple[str, str, str], tuple[re.Match[str], re.Match[str]]]
 
 
 @dataclass(frozen=True)
@@ -37,6 +42,7 @@ class Fact:
 
     kind:   "touch" means an update that changes only timestamps
     values: (path, masked text) for each value of a new row, or for each value that an update changed
+    renewed: the same for the times that an update has only moved forward, to about now or within their day
     """
 
     table: str
@@ -44,6 +50,7 @@ class Fact:
     key: str = field(repr=False)
     values: tuple[tuple[str, Leaf], ...] = field(repr=False)
     change: Change = field(compare=False, repr=False)
+    renewed: tuple[tuple[str, Leaf], ...] = field(default=(), repr=False)
 
 
 View = Counter[Fact]
@@ -59,24 +66,38 @@ class Masks:
         self._levels: dict[tuple[str, str, str], int] = {}
         self._numbered: set[str] = set()  # tables with JSON whose names are ids
         self._chosen: set[str] = set()  # times that are compared exactly
+        # For each column of times: whether its updates are computed from stored times, and not from the clock.
+        self._is_computed: dict[tuple[str, str], bool] = {}
+        self._unsteady: set[tuple[str, str]] = set()  # times that only some runs renew
         self._now = time.time()
+        self._views: deque[tuple[State, View]] = deque(maxlen=_KEPT_VIEWS)
 
     def learn(self, states: Sequence[State]) -> None:
         """Add the minimum masking that makes the values in `states` equal. A missing row or a NULL is never masked."""
-        if len(states) > 1:
-            self._chosen |= set.intersection(*map(self._whole_minutes, states))
+        if len(states) < 2:
+            return
+        self._learn_times(states)
+        self._views.clear()
+        if any(it != states[0] for it in states):
+            self._learn_levels(states)
+
+    def _learn_levels(self, states: Sequence[State]) -> None:
         paths = [{(it.table, path) for it in self.view(state) for path, _ in it.values} for state in states]
         for table, path in set().union(*paths):
             if _NUMBER.search(path) and not all((table, path) in some for some in paths):
                 alike = [{p for t, p in some if t == table} for some in paths]
                 if len({*map(len, alike)}) == 1:
                     self._numbered.add(table)
+                    self._views.clear()
         for level in (_TIMES, _NUMBERS, _TOKENS):
+            views = [*map(self.view, states)]
+            if all(it.items() == views[0].items() for it in views):
+                return
             seen: dict[tuple[str, str, str], list[Counter[str]]] = defaultdict(
                 lambda: [Counter() for _ in states]
             )
-            for run, state in enumerate(states):
-                for fact in self.view(state).elements():
+            for run, view in enumerate(views):
+                for fact in view.elements():
                     for path, leaf in fact.values:
                         if leaf is not None:
                             seen[fact.table, fact.key, path][run][leaf] += 1
@@ -84,29 +105,60 @@ class Masks:
                 varies = any(it != runs[0] and it.total() == runs[0].total() for it in runs)
                 if varies and self._levels.get(place, _TIMES) == level:
                     self._levels[place] = level + 1
+                    self._views.clear()
+
+    def _learn_times(self, states: Sequence[State]) -> None:
+        """Learn which times are compared exactly, and which are renewed only now and then."""
+        chosen, runs = zip(*map(self._times, states), strict=True)
+        self._chosen |= set.intersection(*chosen)
+        for place, (old, new) in {place: it for run in runs for place, it in run.items()}.items():
+            column, seen = place[::2], [place in run for run in runs]
+            # Runs within one second read the same whole second from the clock, so equality alone proves nothing.
+            is_round = ((_seconds(new) or 0) - (_seconds(old) or 0)) % 30 == 0
+            is_proof = is_round or bool(_FRACTION.search(new[0]))
+            is_same = all(seen) and all(run[place][1][0] == new[0] for run in runs)
+            is_now = -_DAY_S < (_seconds(new) or 0) - time.time() < 2
+            is_computed = is_same and is_proof and not is_now
+            self._is_computed[column] = is_computed and self._is_computed.get(column, True)
+            # Early runs lack a renewal while the old time is still the current second.
+            if seen != sorted(seen):
+                self._unsteady.add(column)
 
     def view(self, state: State) -> View:
-        return Counter(map(self._fact, state))
+        """Return the facts of a state. The caller must not change the result."""
+        view = next((view for other, view in self._views if other == state), None)
+        if view is None:
+            self._views.appendleft((state, view := Counter(filter(None, map(self.fact, state)))))
+        return view
+
+    def varies(self, fact: Fact, path: str) -> bool:
+        return (fact.table, fact.key, path) in self._levels
 
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
-        return sorted({f"{table}.{path}" for table, _, path in self._levels})
+        return sorted({".".join(it) for it in (*(it[::2] for it in self._levels), *self._unsteady)})
 
     def extent(self) -> int:
         """Return a number that grows whenever more is masked."""
-        return sum(self._levels.values())
+        return sum(self._levels.values()) + len(self._unsteady) - sum(self._is_computed.values())
 
-    def _fact(self, change: Change) -> Fact:
-        table, old, new = change.table, dict(leaves(change.old)), dict(leaves(change.new))
+    def fact(self, change: Change) -> Fact | None:
+        """Return a change with its masks, or None if they hide all of it."""
+        table = change.table
         if change.new is None:
             return Fact(table, "delete", change.key, (), change)
+        old, new = written(change)
         if change.old is None:
             return Fact(table, "insert", "", self._masked(table, "", new), change)
-        changed = {path: new.get(path) for path in old | new if old.get(path) != new.get(path)}
-        # A time in whole seconds may or may not have changed, so it cannot count beside other values.
-        others = {path: it for path, it in changed.items() if not self._is_renewed(old.get(path), it)}
-        values = self._masked(table, change.key, others or changed)
-        return Fact(table, "update" if others else "touch", change.key, values, change)
+        others = {path: it for path, it in new.items() if not self._is_renewed(old.get(path), it)}
+        renewed = tuple(
+            (without_tokens(path), it if self._is_computed.get((table, path)) else "<time>")
+            for path, it in sorted(new.items())
+            if path not in others and (table, path) not in self._unsteady
+        )
+        if others:
+            return Fact(table, "update", change.key, self._masked(table, change.key, others), change, renewed)
+        return Fact(table, "touch", change.key, (), change, renewed) if renewed else None
 
     def _is_renewed(self, old: Leaf, new: Leaf) -> bool:
         """Return whether timestamp `new` is not before `old`, and is either about now or on the same day as `old`."""
@@ -142,14 +194,44 @@ class Masks:
         days = math.floor((at - self._now) / _DAY_S + 0.3)
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
-    def _whole_minutes(self, state: State) -> set[str]:
-        """Return the timestamps that look hand-picked, like appointments: whole minutes that are far from now."""
-        times = (it for change in state for _, leaf in leaves(change.new) for it in TIME.finditer(leaf or ""))
-        return {
-            it[0]
-            for it in times
-            if ":" in it[0] and (at := _seconds(it)) and at % 60 == 0 and not -_DAY_S < at - self._now < 3600
-        }
+    def _times(self, state: State) -> tuple[set[str], _Moves]:
+        """Return the times that look hand-picked, like appointments, and the updates from one time to another."""
+        chosen, moves = set(), _Moves()
+        for change in state:
+            old, new = written(change)
+            for path, leaf in new.items():
+                for it in TIME.finditer(leaf or ""):
+                    at = _seconds(it)
+                    if ":" in it[0] and at and at % 60 == 0 and not -_DAY_S < at - self._now < 3600:
+                        chosen.add(it[0])
+                    if it[0] == leaf and (before := TIME.fullmatch(old.get(path) or "")):
+                        moves[change.table, change.key, path] = before, it
+        return chosen, moves
+
+
+def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
+    """Return the old and the new values that a change has written, by their paths."""
+    before, after = change.old or {}, change.new or {}
+    if not before:
+        # The headers of a call hold credentials, traces and counts of retries, and not its work.
+        is_call = change.store == "stub"
+        return {}, dict(
+            leaves({name: it for name, it in after.items() if not (is_call and name == "headers")})
+        )
+    columns = [it for it in {**before, **after} if before.get(it) != after.get(it)]
+    old, new = (dict(leaves({it: row[it] for it in columns if it in row})) for row in (before, after))
+    return old, {path: new.get(path) for path in old | new if old.get(path) != new.get(path)}
+
+
+def seconds_of(leaf: Leaf) -> float | None:
+    """Return the seconds since 1970 if a value is a time."""
+    return _seconds(found) if (found := TIME.fullmatch(leaf or "")) else None
+
+
+def id_in(text: str) -> str:
+    """Return the only UUID or number in a text such as "/orders/7", or else the whole text."""
+    found: list[str] = _UUID.findall(text) or _NUMBER.findall(text)
+    return found[0] if len(found) == 1 else text
 
 
 def _seconds(found: re.Match[str]) -> float | None:
@@ -177,6 +259,8 @@ def leaves(value: object, path: str = "") -> Iterator[tuple[str, Leaf]]:
 
 def without_tokens(text: str, by: str = "*") -> str:
     """Replace UUIDs and other long, random-looking tokens in `text` with the placeholder `by`."""
+    if len(text) < 16:
+        return text
 
     def replace(found: re.Match[str]) -> str:
         first = _FIRST_WORDS.match(found[0])

@@ -128,7 +128,7 @@ def remembers():
 
 
 def nothing():
-    db.set("session:" + os.urandom(16).hex(), "data", ex=600)
+    db.get("nothing")
 
 
 def first():

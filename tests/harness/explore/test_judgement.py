@@ -6,7 +6,6 @@ from http.client import HTTPConnection
 
 import pytest
 import redis
-from crosswind.harness.explore.stopping import Limits, Stopped
 
 import crosswind
 from crosswind import Rules, Validity
@@ -68,6 +67,7 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
         "atomic:locks_for_ever",
         "refused:refuses",
     ]
+    assert {it.subject for it in result.to_review} == {"admits", "undoes", "locks_for_ever"}
     verdicts = {it.name: it.validity for it in result.cases}
     assert verdicts == dict.fromkeys(broken.split(), Validity.NO) | dict.fromkeys(
         harmless.split(), Validity.YES
@@ -101,10 +101,10 @@ def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
     assert sum("silent connection" in it for it in result.notes) == 1
 
 
-def test_a_session_alone_is_vacuous_and_state_in_memory_is_unknown():
+def test_a_read_is_vacuous_and_state_in_memory_is_unknown():
     result = judged("nothing remembers", "lose-reply")
     nothing, remembers = result.cases
-    assert nothing.validity is Validity.VACUOUS and "holds sessions" in nothing.problem
+    assert nothing.validity is Validity.VACUOUS and "changes nothing" in nothing.problem
     assert 'restart = ["api"]' in remembers.problem and result.exit_code == 2
     assert judged("remembers", "lose-reply", Rules(restart=["api"])).exit_code == 0
 
@@ -129,47 +129,3 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     with pytest.warns(crosswind.IncompleteExploration):
         result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
     assert len(result.trials) == 1 and names_of(result) == [finding.name]
-
-
-def test_commands_race_each_other_if_they_change_a_common_table():
-    heals, halves, sound = map(posting, ("heals", "halves", "sound"))
-    cases = [Case((heals, it), if_shared=True) for it in (halves, sound)]
-    cases += [Case((it,)) for it in (heals, halves, sound)]
-    result = explore_cases(ROLES, cases, Rules(), "close", title="t", command=lambda it: it.name, switches=0)
-    assert [it.name for it in result.cases] == ["heals", "halves", "sound", "heals+halves"]
-    assert [it.case for it in result.account if "no common table" in it.reason] == ["heals+sound"]
-
-
-def test_each_case_leaves_later_ones_their_share_of_the_time_limit(monkeypatch):
-    assert Limits(False, 600).share_s(3) <= 200 < Limits(False, None).share_s(3)
-    asked = []
-    monkeypatch.setattr(
-        Limits, "share_s", lambda _, parts: asked.append(parts) or (parts < 2 < 2 * parts) * 600
-    )
-    cases = [Case((posting("heals"),) * 2), Case((posting("heals"),)), Case((posting("swallows"),))]
-    result = explore_cases(
-        ROLES, cases, Rules(), "lose-request", title="t", command=lambda it: it.name, time_limit_s=600
-    )
-    assert asked == pytest.approx([2 + 1 / 3, 1 + 1 / 3, 1])
-    assert [it.rule for it in result.findings] == ["acknowledged"]
-    cut = [
-        it for it in result.account if it.is_gap and it.reason == "its share of the time limit was used up"
-    ]
-    assert {it.case.partition(":")[0] for it in cut} == {"heals", "heals+heals"}
-    assert result.cases[0].trials == 1
-
-
-@pytest.mark.parametrize(("size", "is_named", "code"), [(1, False, 2), (2, True, 2), (2, False, 0)])
-def test_a_request_or_a_named_race_that_the_time_limit_leaves_untried_is_unknown(
-    size, is_named, code, monkeypatch
-):
-    def check(limits, result):
-        if len(result.cases) > 1:
-            raise Stopped("the time is up")
-
-    monkeypatch.setattr(Limits, "check", check)
-    cases = [Case((posting("sound"),)), Case((posting("heals"),) * size, is_named=is_named)]
-    result = explore_cases(
-        ROLES, lambda *_: cases, Rules(), "lose-request", title="t", command=lambda it: it.name
-    )
-    assert result.exit_code == code and not result.complete

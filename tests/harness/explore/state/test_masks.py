@@ -83,7 +83,7 @@ def test_a_touch_only_renews_times():
 
     assert fact(seen=at()).kind == "touch"
     assert {fact(paid=at()).kind, fact(until=at(days=33)).kind, fact(until=at()).kind} == {"update"}
-    assert fact(seen=at(), n="2") == fact(n="2")
+    assert fact(seen=at(), n="2").values == fact(n="2").values
     assert show(fact(n="2")) == "update id=1, n=2 (was 1)"
 
 
@@ -112,3 +112,11 @@ def test_secrets_are_hidden(table, column, value):
 def test_plain_values_are_shown_on_one_line():
     (fact,) = Masks().view((new(status="awaiting_confirmation_email", note="a\n\x1b[2J", paid=None),))
     assert show(fact) == "insert status=awaiting_confirmation_email, note=a \\x1b[2J, paid=NULL"
+
+
+def test_long_values_are_shown_where_they_differ():
+    got, wanted = (
+        Masks().view((new("kv:menu", hash={"items": "tea, " * 40 + it}),)) for it in ("jam", "oil")
+    )
+    found, expected = differences(got, wanted)[0].rows()
+    assert found.endswith("tea, jam") and expected.endswith("tea, oil")

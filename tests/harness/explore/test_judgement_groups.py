@@ -1,26 +1,26 @@
-"""Each kind of false alarm beside the true alarm that is nearest to it, on states that are written out."""
+"""Each kind of difference to review beside the finding that is nearest to it, on states that are written out."""
 
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 import pytest
-from crosswind.harness.explore.stopping import Limits, Stopped, note_stop
 
 from crosswind import Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules
 from crosswind.harness.explore.judgement.bench import Run
-from crosswind.harness.explore.judgement.comparison import Comparison, is_used_token
+from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged
-from crosswind.harness.explore.judgement.replies import admits_failure, with_status
-from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.judgement.serial import Race
+from crosswind.harness.explore.judgement.words import admits_failure, uses_up_token
+from crosswind.harness.explore.search.stopping import Limits, Stopped, note_stop
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, summary
 from crosswind.reports.exploration.page import write_report
-from crosswind.reports.exploration.result import FAULTS, ORDERS, Outcome, Point, Trial
+from crosswind.reports.exploration.result import FAULTS, ORDERS, Message, Outcome, Point, Trial
 
 NOW = datetime.now(UTC).isoformat()
 
@@ -37,8 +37,8 @@ def deleted(table, expires=False):
     return Change(table, "1", {"id": 1}, None, "postgres", expires)
 
 
-def call(what):
-    return new("bank:calls", store="stub", key=what, call=what)
+def call(what, header="Host"):
+    return new("bank:calls", store="stub", key=what, call=what, headers={header: "a"})
 
 
 ORDER, CHARGE = new("orders"), call("POST /charges")
@@ -48,8 +48,8 @@ def differs(usual, got, in_race=False, **rules):
     comparison = Comparison(Rules(**rules), ())
     comparison.learn([tuple(usual)] * 2)
     match = comparison.match(tuple(got), tuple(usual), in_race=in_race)
-    assert match.differences or match.excused or comparison.unjudged, "an excuse must be listed"
-    return bool(match.differences)
+    assert match.differences or (rules and comparison.unjudged), "only the user may drop a difference"
+    return bool(match.suspects)
 
 
 SESSION, TALK = new("django_session", expire_date=NOW), new("sessions", title="a talk")
@@ -57,6 +57,8 @@ USED, PAID = changed("keys", "last_used_at", None, NOW), changed("bills", "paid_
 CACHED, HOLD = new("db:price", True, value=1), new("db:hold", True)
 STALE, LIMIT = deleted("db:price", True), new("db:rate_limit:#", True, value=1)
 AUDIT, LEDGER = new("audit_log"), new("ledger")
+BROKEN, CONFLICT = Reply(Answer.ERROR, "500"), Reply(Answer.REFUSAL, "409")
+DEBIT, CREDIT = new("ledger", n=-30), new("ledger", n=30)
 TRIED = new("jobs", attempts=1, status="done")
 
 
@@ -88,20 +90,22 @@ TRIED = new("jobs", attempts=1, status="done")
             ([TRIED], [new("jobs", attempts=2, status="failed")]),
             id="the attempts of a job",
         ),
-        pytest.param(
-            ([CHARGE], [CHARGE, call("POST /refunds"), CHARGE]),
-            ([CHARGE], [CHARGE, CHARGE]),
-            id="a compensation",
+        *(
+            pytest.param(([CHARGE], [CHARGE, call(it)]), ([CHARGE], [CHARGE, call(it), CHARGE]), id=it)
+            for it in ("POST /alerts", "POST /refunds", "POST /oauth/token")
         ),
         pytest.param(
-            ([CHARGE], [CHARGE, call("POST /alerts")]),
-            ([CHARGE], [CHARGE, call("POST /alerts"), CHARGE]),
-            id="a report undoes nothing",
+            *(([DEBIT], [DEBIT, DEBIT, new("ledger", n=it)]) for it in (30, 20)), id="a counter-entry"
         ),
         pytest.param(
-            ([CHARGE], [CHARGE] * 3 + [call("POST /refunds")] * 2),
-            ([CHARGE], [CHARGE] * 3 + [call("POST /refunds")]),
-            id="a refund undoes one call",
+            ([DEBIT], [DEBIT, DEBIT, CREDIT]), ([DEBIT, CREDIT], [DEBIT, CREDIT] * 2), id="a doubled transfer"
+        ),
+        pytest.param(
+            *(
+                ([it], [it, it])
+                for it in (call("POST /a", "Bank-Request-Id"), call("POST /a", "X-Request-Id"))
+            ),
+            id="a header that may be a key",
         ),
         pytest.param(
             *(
@@ -115,16 +119,12 @@ TRIED = new("jobs", attempts=1, status="done")
             id="a session with a price",
         ),
         pytest.param(
-            *(([ORDER, new(it, True)], [ORDER]) for it in ("db:cache:verified:#", "db:verification:#")),
-            id="a code that was promised",
-        ),
-        pytest.param(
             *(([ORDER], [ORDER, new("orders", status=it)]) for it in ("payment_failed", "no error")),
             id="a failed step",
         ),
     ],
 )
-def test_a_harmless_difference_is_excused_and_the_nearest_harmful_one_is_not(harmless, harmful):
+def test_a_harmless_difference_is_to_review_and_the_nearest_harmful_one_is_not(harmless, harmful):
     assert not differs(*harmless)
     assert differs(*harmful)
 
@@ -136,7 +136,7 @@ def test_a_call_counts_once_only_if_its_method_or_its_key_says_so():
         return bool(comparison.match((one, other), (one,)).differences)
 
     def keyed(key, **more):
-        return new("bank:calls", store="stub", key="POST /a", idempotency_key=key, **more)
+        return new("bank:calls", store="stub", key="POST /a", idempotency=key, **more)
 
     assert not is_doubled(call("PUT /a"), call("PUT /a")) and is_doubled(CHARGE, CHARGE)
     assert not is_doubled(keyed(1), keyed(1)) and is_doubled(keyed(1), keyed(2))
@@ -156,7 +156,7 @@ def test_a_value_that_varies_in_one_row_masks_no_other_row():
 
 def test_a_number_that_survives_the_reset_is_not_masked_away_but_an_id_is():
     def learn(column):
-        numbers, bench = iter(range(90, 0, -10)), bench_of([], [], (), [])
+        numbers, bench = iter(range(90, -90, -10)), bench_of([], [], (), [])
         bench.run = lambda actions, *_: Run(
             (ok(),) * len(actions), (changed("accounts", column, 100, next(numbers)),)
         )
@@ -183,7 +183,7 @@ def test_the_user_names_caches_and_what_to_ignore():
     assert differs([ORDER, price], [ORDER], ignore=["db:price.value"])
 
 
-def test_a_doubled_change_of_status_is_excused_only_in_a_race():
+def test_a_doubled_change_of_status_is_to_review_only_in_a_race():
     flip = new("flips", old_status="up", new_status="paused")
     assert not differs([ORDER, flip], [ORDER, flip, flip], in_race=True)
     assert differs([ORDER, flip], [ORDER, flip, flip])
@@ -215,9 +215,12 @@ def test_a_race_may_change_the_text_of_a_log_but_not_that_of_a_ledger():
 
 
 def test_a_token_that_works_once_is_no_balance_of_tokens():
-    assert is_used_token(Masks().view((changed("profiles", "token", "abc", ""), deleted("login_tokens"))))
-    assert not is_used_token(Masks().view((changed("profiles", "tokens", 5, 4),)))
-    assert not is_used_token(Masks().view((deleted("login_tokens"), ORDER)))
+    changes = (
+        changed("profiles", "token", "abc", ""),
+        deleted("login_tokens"),
+        changed("profiles", "tokens", 5, 4),
+    )
+    assert [*map(uses_up_token, Masks().view((*changes, ORDER)))] == [True, True, False, False]
 
 
 @pytest.mark.parametrize(
@@ -253,17 +256,39 @@ def bench_of(once, twice, replies, end):
         within_s=0,
         pause_s=0,
         is_late=False,
+        traffic=SimpleNamespace(messages=[]),
+        stores=SimpleNamespace(keep_order=lambda _: False),
+        calls=list,
+        read=tuple,
+        perform=lambda _: ok(),
     )
 
 
-def race(once, twice, serial, got, end, name="redeem"):
+def race(once, twice, serial, got, end, name="redeem", messages=(), deadlock=""):
     bench = bench_of(once, twice, serial, end)
-    return Race(bench, Expected(bench, Case((Action(name, print),) * 2), {}), got).judge()
+    bench.traffic.messages += messages
+    return Race(bench, Expected(bench, Case((Action(name, print),) * 2), {}), got, deadlock).judge()
+
+
+def under_fault(bench, reply, target="db", label="x", name="order"):
+    """Judge a trial as a search does: again, if it lacked something that is learned only on demand."""
+    expected = Expected(bench, Case((Action(name, print, ("former",)),)), {})
+    while True:
+        found = UnderFault(bench, expected, Point("crash", "api", target, label)).judge(
+            reply, may_repeat=False
+        )
+        if not (found and expected.learn_again()):
+            return found
+
+
+def message(source, side, label, **more):
+    return Message(0, source, "api", side, label, 1, "http", False, None, **more)
 
 
 def test_two_deletes_may_both_succeed_but_two_uses_of_a_voucher_may_not():
     gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
-    assert not race(gone, gone, serial, [ok(), ok()], gone, "POST /vouchers/*/remove")
+    assert race(gone, gone, serial, [ok(), ok()], gone, "POST /vouchers/*/remove").guess
+    assert not race(gone, gone, serial, [ok(), ok()], gone).guess
     assert race(gone, gone, serial, [ok(), ok()], gone).name == "serial:redeem+redeem:replies"
 
 
@@ -271,18 +296,6 @@ def test_a_race_shows_only_the_replies_that_differ():
     gone, serial = [deleted("vouchers")], (ok(), Reply(Answer.REFUSAL, "404"))
     [row] = race(gone, gone, serial, [ok(), ok()], gone).rows
     assert "200" in row.found and "404" in row.expected
-
-
-def test_the_work_of_a_warm_up_has_ended_before_the_first_order():
-    done = []
-    runner = SimpleNamespace(
-        expected=SimpleNamespace(case=Case((Action("bill", print),) * 2)),
-        bench=SimpleNamespace(quiet_s=1.3, within_s=5, settle=lambda patience, _: done.append(patience(()))),
-        _run_race=lambda: done.append("race"),
-        messages=[],
-    )
-    CaseRunner.start(runner)
-    assert done == ["race", 1.3]
 
 
 def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
@@ -295,7 +308,7 @@ def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
     note_stop(result, str(stop.value))
     said = summary(result, names_flags=True)
     last = said.splitlines()[-1]
-    assert last.startswith("PASS  no finding") and last.endswith("incomplete (untried faults: 38, orders: 1)")
+    assert last.startswith("INCOMPLETE  no finding in 0 of 39 trials") and result.exit_code == 0
     assert "--time-limit -100s was" in said and "--budget 60s was" in said and "~ means" in said
     assert "_s=" not in said and "time_limit_s=" in summary(result)
 
@@ -303,46 +316,133 @@ def test_the_last_line_of_an_incomplete_pass_says_so_and_the_gaps_name_flags():
 def test_two_removals_may_both_set_a_flag_but_not_both_take_the_last_item():
     for column in ("active", "stock"):
         end, serial = [changed("items", column, 1, 0)], (ok(), Reply(Answer.REFUSAL, "409"))
-        assert bool(race(end, end, serial, [ok(), ok()], end, "remove")) == (column == "stock")
+        assert bool(race(end, end, serial, [ok(), ok()], end, "remove").guess) == (column == "active")
 
 
 def test_a_request_may_lose_a_race_if_it_says_so_and_leaves_nothing():
     once, twice, serial = [ORDER], [ORDER, ORDER], (ok(), ok())
-    for lost in (Reply(Answer.ERROR, "500"), Reply(Answer.REFUSAL, "409"), ok("busy")):
-        assert not race(once, twice, serial, [ok(), lost], once)
-    assert race(once, twice, serial, [ok(), ok()], once)
-    assert race(once, twice, serial, [ok(), Reply(Answer.REFUSAL, "409")], twice)
+    full, asks = (
+        Reply(Answer.ERROR, "503"),
+        [message("client", "reply", "POST /a -> 503", note="Retry-After")],
+    )
+    assert not race(once, twice, serial, [ok(), CONFLICT], once, deadlock="deadlock: A and B")
+    assert not race(once, twice, serial, [ok(), full], once, messages=asks)
+    assert race(once, twice, serial, [ok(), ok("busy")], once).guess
+    assert not race(once, twice, serial, [ok(), full], twice, messages=asks).guess
+    for lost, end in ((ok(), once), (full, once), (CONFLICT, twice)):
+        assert not race(once, twice, serial, [ok(), lost], end).guess
 
 
-def test_a_page_may_differ_in_a_race_but_data_may_not():
-    for is_prose in (True, False):
-        first, second = ok("number 1", is_prose=is_prose), ok("number 2", is_prose=is_prose)
-        found = race([ORDER], [ORDER, ORDER], (first, second), [second, second], [ORDER, ORDER])
-        assert bool(found) != is_prose
+def test_a_5xx_that_no_serial_order_gives_is_a_finding_with_its_cause():
+    def judge(second, **more):
+        return race([ORDER], [ORDER], (ok(), second), [ok(), BROKEN], [ORDER], **more)
+
+    error = message("api", "reply", "INSERT orders -> error", server_error="duplicate key")
+    assert judge(ok(), messages=[error]).sentence.endswith(": duplicate key at INSERT orders")
+    assert judge(ok(), deadlock="deadlock: A and B").name == "serial:redeem+redeem:deadlock"
+    assert not judge(BROKEN)
 
 
-def test_a_refusal_after_the_work_is_excused_only_if_the_session_was_hit():
-    def judge(label):
-        bench = bench_of([ORDER, SESSION], [ORDER, ORDER, SESSION], (ok(), ok()), [ORDER])
-        expected = Expected(bench, Case((Action("order", print),)), {})
-        under_fault = UnderFault(bench, expected, Point("lose-request", "api", "db", label))
-        return under_fault.judge(Reply(Answer.REFUSAL, "400"), may_repeat=False)
-
-    assert not judge("UPDATE django_session")
-    assert judge("COMMIT of INSERT orders -> ok").rule is Rule.REFUSED
+def test_other_replies_are_to_review_unless_two_requests_claim_the_work_of_one():
+    first, second = ok("1"), ok("2")
+    assert race([ORDER], [ORDER] * 2, (first, second), [second] * 2, [ORDER] * 2).guess
+    assert not race([ORDER], [ORDER], (first, second), [first] * 2, [ORDER]).guess
+    first, second = (ok(it, is_prose=True) for it in ("saved", "sorry"))
+    assert not race([ORDER], [ORDER], (first, second), [first] * 2, [ORDER]).guess
+    assert not race([ORDER], [ORDER], (first, second), [first, ok("sorry, Ann", is_prose=True)], [ORDER])
 
 
-def test_a_refund_is_a_finding_if_the_work_stays_and_no_second_charge_was_made():
+def test_two_successes_may_name_the_one_new_row():
+    ids, bench = iter(range(10, 99)), bench_of([], [], (), [new("tags", key="7", id=7)])
+
+    def run(actions, *_):
+        at = next(ids)
+        return Run((ok(f'{{"id": {at}}}'), CONFLICT)[: len(actions)], (new("tags", key=str(at), id=at),))
+
+    bench.run = run
+    expected = Expected(bench, Case((Action("tag", print),) * 2), {})
+    assert not Race(bench, expected, [ok('{"id": 7}')] * 2).judge()
+    assert not Race(bench, expected, [ok('{"id": 7}'), ok('{"id": 8}')]).judge().guess
+
+
+@pytest.mark.parametrize("buyers", [("ann", "bob"), ("ann", "ann")])
+def test_links_between_new_rows_count_although_their_ids_vary(buyers):
+    def state(carts, items, links):
+        rows = [new("carts", key=str(at), id=at, buyer=it) for at, it in zip(carts, buyers, strict=True)]
+        parts = zip(items, links, buyers, strict=True)
+        return (*rows, *(new("items", key=str(at), id=at, x=to, note=it) for at, to, it in parts))
+
+    comparison, usual = Comparison(Rules(), ()), [state(it, it, it) for it in ((1, 2), (3, 4))]
+    comparison.learn(usual)
+    assert not comparison.match(state((6, 5), (5, 6), (6, 5)), usual[0]).differences
+    assert not comparison.match(state((8, 9), (5, 6), (8, 9)), usual[0]).differences
+    for wrong in ((6, 6), (5, 1)):
+        [found] = comparison.match(state((5, 6), (5, 6), wrong), usual[0]).suspects
+        assert str(found) == "`items` refers to the wrong row in `x`" and len({*found.rows()}) == 2
+
+
+def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
+    def extended(hours):
+        until = datetime.fromisoformat(NOW) + timedelta(hours=hours)
+        return Change("meters", "1", {"n": 0, "until": NOW}, {"n": 2, "until": until.isoformat()})
+
+    assert not differs([extended(2)], [extended(1)]) and not differs([extended(2)], [extended(0)])
+
+
+def test_runs_that_differ_name_all_their_columns():
+    states = iter([(ORDER,), (ORDER, changed("a", "x", 1, 2)), (ORDER, changed("b", "y", 1, 2))])
+    bench = bench_of([], [], (), [])
+    bench.run, bench.programs = lambda *_: Run((ok(),), next(states)), []
+    with pytest.raises(NotJudged, match=r"differ: `b.y`, `a.x`\."):
+        Expected(bench, Case((Action("pay", print),)), {})
+
+
+def test_a_2xx_is_a_promise():
+    bench = bench_of([ORDER], [ORDER], (ok("stored"), ok("duplicate")), [])
+    for reply in (ok("duplicate"), ok("pending", "202"), ok("failed, will retry", "202")):
+        found = under_fault(bench, reply)
+        assert found.name == "acknowledged:order:orders:missing" and not found.guess
+    assert "acknowledged:former:orders:missing" in found.aliases
+    assert under_fault(bench, ok('{"ok": false}')).guess
+
+
+@pytest.mark.parametrize(("keys", "is_finding"), [("aa", True), ("ab", False), ("", False)])
+def test_work_that_the_retry_of_a_client_doubles(keys, is_finding):
+    bench = bench_of([ORDER], [ORDER] * 2, (ok(), ok()), [ORDER] * 2)
+    bench.calls = lambda: ["POST /a -> 500", "POST /a -> 200"]
+    bench.traffic.messages += [
+        message("client", "request", "POST /a", note=f"idempotency key {it}") for it in keys
+    ]
+    found = under_fault(bench, BROKEN)
+    assert bool(found.guess) != is_finding and not found.is_general
+
+
+@pytest.mark.parametrize(("minutes", "code"), [(20, 2), (-20, 1)])
+def test_a_job_that_waits_for_its_retry_is_a_gap(minutes, code):
+    job = new("jobs", at=str(datetime.now(UTC) + timedelta(minutes=minutes)))
+    bench = bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, job])
+    bench.is_late, result = True, Judgement("", "t", False, "", 1, False, finished=True)
+    result.add(Trial(None, Outcome.FAIL, finding=under_fault(bench, ok())), "", [])
+    assert result.exit_code == code and ("still retrying" in summary(result)) == (code == 2)
+
+
+def test_a_refusal_after_the_work_is_to_review_only_if_a_session_is_all_that_is_missing():
+    def judge(*end):
+        once = [ORDER, SESSION]
+        bench = bench_of(once, once * 2, (ok(), ok()), end)
+        return under_fault(bench, CONFLICT, label="INSERT django_session")
+
+    assert judge(ORDER).guess
+    assert judge(ORDER, SESSION).name == "refused:order:orders" and not judge(ORDER, SESSION).guess
+
+
+def test_a_refund_is_a_finding_if_the_work_stays():
     def judge(more, target="db"):
-        bench = bench_of([ORDER, CHARGE], [ORDER, CHARGE] * 2, (ok(), ok()), [ORDER, CHARGE, *more])
-        expected = Expected(bench, Case((Action("order", print),)), {})
-        return UnderFault(bench, expected, Point("lose-reply", "api", target, "x")).judge(
-            ok(), may_repeat=False
-        )
+        return under_fault(bench_of([ORDER, CHARGE], [], (ok(), ok()), [ORDER, CHARGE, more]), ok(), target)
 
     refund = call("POST /refunds")
-    assert judge([refund]).tables == ["bank:calls"] and judge([new("refunds")]).tables == ["refunds"]
-    assert not judge([refund, CHARGE]) and not judge([call("POST /alerts")]) and not judge([refund], "bank")
+    assert not judge(refund).guess and not judge(new("refunds")).guess
+    assert judge(call("POST /alerts")).guess and judge(refund, "bank").guess
 
 
 def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
@@ -350,13 +450,12 @@ def test_a_lock_that_expires_excuses_the_wait_but_not_half_of_the_work():
         once, state = [ORDER, LEDGER], [HOLD, *half]
         bench = bench_of(once, once * 2, (ok(), ok()), state)
         bench.read, bench.calls = lambda: tuple(state), list
-        bench.stores = SimpleNamespace(expire=lambda tables: state.remove(HOLD))
+        bench.stores.expire = lambda tables: state.remove(HOLD)
         bench.perform = lambda _: (
             Reply(Answer.REFUSAL, "409") if HOLD in state else state.extend(once) or ok()
         )
         expected = Expected(bench, Case((Action("order", print),)), {})
-        under_fault = UnderFault(bench, expected, Point("crash", "api", "db", "x"))
-        return under_fault.judge(Reply(Answer.ERROR, "500"), may_repeat=False)
+        return UnderFault(bench, expected, Point("crash", "api", "db", "x")).judge(BROKEN, may_repeat=False)
 
     assert not judge([]) and judge([ORDER]).tables == ["orders"]
 
@@ -382,10 +481,7 @@ def test_a_reset_writes_through_no_link(tmp_path):
 def test_half_of_the_work_is_named_by_what_the_nearer_end_lacks():
     once = [ORDER, new("items"), new("feed")]
     bench = bench_of(once, once * 2, (ok(), ok()), once + once[:2])
-    bench.calls, bench.read, bench.perform = list, tuple, lambda _: ok()
-    expected = Expected(bench, Case((Action("order", print),)), {})
-    under_fault = UnderFault(bench, expected, Point("lose-reply", "api", "db", "COMMIT"))
-    assert under_fault.judge(Reply(Answer.ERROR, "500"), may_repeat=False).name == "atomic:order:feed"
+    assert under_fault(bench, BROKEN).name == "atomic:order:feed"
 
 
 def test_an_action_that_fails_without_faults_is_not_judged():
@@ -408,33 +504,3 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
     result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
     assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"] and result.exit_code == 1
     assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
-
-
-def test_a_time_that_is_lost_beside_other_work_is_named_as_not_judged():
-    def billed(**more):
-        return (
-            Change(
-                "plans",
-                "1",
-                {"paid": 0, "last_billed_at": None},
-                {"paid": 1, "last_billed_at": None} | more,
-                "postgres",
-                False,
-            ),
-        )
-
-    comparison, usual = Comparison(Rules(), ()), billed(last_billed_at=NOW)
-    comparison.learn([usual] * 2)
-    assert not comparison.match(billed(), usual).differences
-    assert any("plans.last_billed_at" in it for it in comparison.unjudged)
-    assert comparison.match(billed(last_billed_at=NOW, paid=2), usual).differences
-
-
-def test_a_refund_after_a_fault_on_its_own_link_is_listed_as_excused():
-    bench = bench_of(
-        [ORDER, CHARGE], [ORDER, CHARGE] * 2, (ok(), ok()), [ORDER, CHARGE, call("POST /refunds")]
-    )
-    expected = Expected(bench, Case((Action("order", print),)), {})
-    under_fault = UnderFault(bench, expected, Point("lose-reply", "api", "bank", "x"))
-    assert not under_fault.judge(ok(), may_repeat=False)
-    assert any("keep its work and call bank" in it for it in under_fault.excused)

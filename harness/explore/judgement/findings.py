@@ -1,0 +1,79 @@
+"""Turns the differences of a trial into a finding, with its names and its rows."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from itertools import islice, product
+
+from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.comparison import Match, call_of
+from crosswind.harness.explore.state import Difference
+from crosswind.harness.explore.state.differences import column_names
+from crosswind.reports.exploration.finding import Finding, Part, Row, Rule
+from crosswind.reports.secrets import hide
+
+_MOST_ROWS = 20
+
+
+def rows_of(found: Iterable[Difference]) -> list[Row]:
+    return [Row(str(it), *it.rows()) for it in islice(found, _MOST_ROWS)]
+
+
+def leading(match: Match, labels: Iterable[str]) -> list[Difference]:
+    """Return the differences that describe a trial, with the likely cause first.
+
+    labels: the statements of the trial. A table that an earlier one names comes first, as a parent does
+    """
+    names = dict.fromkeys(re.findall(r"\w+", " ".join(labels)))
+    places = {name: at for at, name in enumerate(names)}
+    return sorted(
+        match.suspects or match.differences,
+        key=lambda it: (not it.is_surplus, places.get(it.table.rpartition(".")[2], len(places))),
+    )
+
+
+def clause(found: Iterable[Difference]) -> str:
+    """Describe the differences in a short phrase, such as "`charges` has the row twice"."""
+    firsts: dict[str, Difference] = {}
+    for it in found:
+        firsts.setdefault(it.table, it)
+    texts = [*map(str, firsts.values())]
+    return f"{texts[0]}, {texts[1]}, and {len(texts) - 2} more differ" if texts[2:] else " and ".join(texts)
+
+
+def finding_of(
+    rule: Rule, case: Case, sentence: str, match: Match, first: list[Difference], kind: str = ""
+) -> Finding:
+    """Return a finding with all the differences of `match`. first: those that name it"""
+    groups: dict[tuple[str, str, tuple[str, ...]], list[Difference]] = defaultdict(list)
+    for it in dict.fromkeys([*first, *match.differences]):
+        columns = filter(None, [call_of(it.fact), *column_names(it.columns)])
+        groups[it.table, it.effect, tuple(columns)].append(it)
+    finding = Finding(rule, case.name, sentence, [*dict.fromkeys(it.table for it in first)], kind)
+    finding.parts = [
+        Part(
+            finding.name_in(table),
+            f"{hide(table)}:{effect}",
+            hide(str(some[0])),
+            columns,
+            None if some[0] in match.doubted else match.differences[some[0]],
+            tuple(rows_of(some)),
+        )
+        for (table, effect, columns), some in groups.items()
+    ]
+    finding.rows = [it.rows[0] for it in finding.parts]
+    finding.rows += [row for it in finding.parts for row in it.rows[1:]][:_MOST_ROWS]
+    finding.aliases = aliases(finding, case)
+    return finding
+
+
+def aliases(finding: Finding, case: Case) -> list[str]:
+    """Return the names of a finding under all names that its actions have had, in either order."""
+    spellings = product(*((it.name, *it.former_names) for it in case.actions))
+    subjects = sorted({"+".join(names) for it in spellings for names in (it, it[::-1])})
+    return [
+        ":".join(filter(None, (finding.rule, subject, table, finding.kind)))
+        for subject, table in product(subjects, finding.tables or [""])
+    ]
