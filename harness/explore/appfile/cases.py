@@ -1,179 +1,254 @@
-"""Chooses which recorded requests to explore, and lists the other requests as skipped in the coverage account."""
+"""Turns a recording into cases, and enters the requests that get none in the coverage account.
+
+Nothing is replayed until a case is due.
+"""
 
 from __future__ import annotations
 
+import heapq
 import itertools
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 from functools import partial
 
-from crosswind.harness.explore.appfile.recorder import Recording, Write, settled, work
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile import lookups, partners
+from crosswind.harness.explore.appfile.names import names_of, routes_of
+from crosswind.harness.explore.appfile.partners import Example, Pair, rank
+from crosswind.harness.explore.appfile.recorder import Recorded, Recording, work
 from crosswind.harness.explore.appfile.replay import READS, replay
-from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Rules
-from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Rules
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.pairs import Repeats, named, probe, shape_of
 from crosswind.harness.explore.judgement.replies import answered
-from crosswind.harness.explore.state import Masks, Snapshot, Stores
-from crosswind.harness.scripted import App
+from crosswind.harness.explore.state import Fact, Masks
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.result import BLIND_SPOTS
 
 REQUESTS, PAIRS = "requests", "pairs of requests"
-# How many recorded examples of a pair are tried, in search of a state in which both requests work.
-_EXAMPLES = 3
-
-
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
-class _Example:
-    """A recorded request, with the tables and rows that it changed.
-
-    Renewed timestamps and expiring keys do not count as changes.
-    """
-
-    write: Write
-    action: Action
-    tables: frozenset[str]
-    rows: frozenset[tuple[str, object]]
+# How many requests with one name and the same statements are explored. A test may send hundreds.
+MOST_EXAMPLES = 4
+# How many pairs of examples are replayed in search of a state in which two requests work.
+_MOST_PAIRS = 3
+# How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
+MOST_RACES = 1000
 
 
 class Chooser:
-    """Builds test cases from a recording. It replays requests, so it needs the cluster on which they were recorded."""
+    """Builds the cases of a recording. A kind is a list of the requests with one name and the same statements."""
 
-    def __init__(
-        self, recording: Recording, app: App, stores: Stores, rules: Rules, quiet_s: float, account: Account
-    ) -> None:
-        self._recording, self._app, self._stores = recording, app, stores
-        self._rules, self._quiet_s, self._account = rules, quiet_s, account
-        self._sessions = frozenset(recording.sessions)
-        self.names: list[str] = []
+    def __init__(self, recording: Recording, rules: Rules, account: Account) -> None:
+        self._recording, self._rules, self._account = recording, rules, account
+        self._routes = routes_of(recording.requests)
+        self._examples = sorted(self._name(), key=lambda it: it.place)
 
     def cases(self, wanted: Sequence[str] = ()) -> list[Case]:
-        """Return the cases: each request alone, each in a race with itself, and then races of two requests.
+        """Return all cases, or those with the `wanted` names or titles. Raises PlanError."""
+        self._enter_unexplored()
+        groups: dict[object, list[Example]] = defaultdict(list)
+        for it in self._examples:
+            groups[it.action.name, it.recorded.statements, bool(it.recorded.changes)].append(it)
+        kinds = [*groups.values()]
+        cases = [it for kind in kinds if kind[0].recorded.changes for it in self._of_kind(kind)]
+        cases += [*self._races(kinds, is_named=bool(wanted)), *self._lookups()]
+        if not wanted:
+            return cases
+        chosen: dict[str, Case] = {}
+        for name in wanted:
+            if not (found := named(cases, [name]) or named(cases, _spellings(name, cases))):
+                names = ", ".join(dict.fromkeys(it.name for it in cases if len(it.actions) == 1))
+                raise PlanError(f"{name}: no such request was recorded; there are: {names or 'none'}")
+            chosen |= {it.title: replace(it, is_named=it.is_likely) for it in found}
+        return [*chosen.values()]
 
-        wanted: the names of the cases to return; if it is empty, all
-        """
-        self._enter_unrecorded()
-        kinds = self._kinds()
-        self.names = [*kinds]
-        for name in [it for it in kinds if wanted and not any(it in case.split("+") for case in wanted)]:
-            del kinds[name]
-        for name, (first, *others) in [*kinds.items()]:
-            if problem := self._problem(first, first.write.before):
-                self._account.leave_out(REQUESTS, name, f"it cannot be replayed: {problem}")
-                del kinds[name]
-                continue
-            if others:
-                reason = "it repeats an earlier request of this name, with the same kinds of changes"
-                self._account.leave_out(REQUESTS, f"{name}, its repeats", reason, Effect.NONE, len(others))
-        cases = [
-            Case((first.action,) * count, first.write.before, self._sessions)
-            for first, *_ in kinds.values()
-            for count in (1, 2)
-        ]
-        for a, b in itertools.combinations(kinds, 2):
-            if not wanted or f"{a}+{b}" in wanted or f"{b}+{a}" in wanted:
-                cases += self._pair(kinds[a], kinds[b], is_asked=bool(wanted))
-        return [it for it in cases if not wanted or _is_among(it, wanted)]
-
-    def _enter_unrecorded(self) -> None:
+    def _enter_unexplored(self) -> None:
         for name, reason in self._recording.passed.items():
             self._account.leave_out(REQUESTS, f"{name}, not recorded", reason)
-        for (name, status), count in self._recording.unchanged.items():
-            self._account.leave_out(REQUESTS, f"{name} -> {status}", "it changed nothing", Effect.NONE, count)
-        if tables := ", ".join(sorted(filter(self._is_judged, self._recording.unclaimed))):
+        unchanged = Counter(f"{self._routes[it]} -> {it.status}" for it in self._recording.unchanged)
+        for name, count in unchanged.items():
+            self._account.leave_out(REQUESTS, name, "it changed nothing", Effect.NONE, count)
+        if tables := ", ".join(sorted(filter(self._is_main, self._recording.unclaimed))):
             reason = (
                 "it changed while no request was in flight, so that work is not explored. If a worker is late, raise"
                 " quiet_s; if requests go past $URL, give the application $URL as its own address"
             )
             self._account.leave_out(BLIND_SPOTS, tables, reason)
 
-    def _kinds(self) -> dict[str, list[_Example]]:
-        """Group the recorded requests by route and by the kind of changes they made. Return {group name: requests}."""
-        names: dict[str, dict[object, str]] = defaultdict(dict)
-        kinds: dict[str, list[_Example]] = defaultdict(list)
-        skipped, ids = Counter[tuple[str, str]](), set[str]()
-        for write in self._recording.writes:
-            request = write.request
-            # An id may look like a word, as in /users/alice. Rows then hold it before the request is sent.
-            ids |= {str(value) for it in write.changes for value in (it.old or {}).values()}
-            name = request.name(ids)
-            ids |= {str(value) for it in write.changes for value in (it.new or {}).values()} - {
-                *request.parts
-            }
-            # A POST may do nothing but renew a time, as a ping does, or set a key that expires.
-            changed = work(write.changes) if request.method in READS else Masks().view(write.changes)
-            facts = [it for it in changed if self._is_judged(it.table)]
-            if write.status >= "400":
-                skipped[
-                    f"{name} -> {write.status}", "it failed during the recording, so its success is not known"
-                ] += 1
-            elif not facts or self._only_logs_in(write):
-                skipped[name, "it changed only sessions, caches, times of last use or ignored tables"] += 1
-            else:
-                # One route may serve several forms, which differ in the columns that they update.
-                shape = frozenset(
-                    (
-                        it.table,
-                        it.kind,
-                        it.kind == "update" and frozenset(path.split(".")[0] for path, _ in it.values),
-                    )
-                    for it in facts
-                )
-                name = names[name].setdefault(
-                    shape, f"{name} #{len(names[name]) + 1}" if names[name] else name
-                )
-                action = Action(name, partial(replay, request, write.status, self._rules.timeout_s))
-                rows = frozenset((it.table, it.key) for it in facts if it.kind != "insert")
-                kinds[name].append(_Example(write, action, frozenset(it.table for it in facts), rows))
-        for (name, reason), count in skipped.items():
-            self._account.leave_out(REQUESTS, f"{name}, skipped", reason, Effect.NONE, count)
-        return kinds
-
-    def _only_logs_in(self, write: Write) -> bool:
-        """Tell whether a request has only saved a session, and perhaps updated times such as that of the last login."""
-        comparison = Comparison(self._rules, self._sessions)
-        is_idle = not comparison.view(write.changes)
-        return is_idle and any(it.table in comparison.sessions for it in write.changes)
-
-    def _is_judged(self, table: str) -> bool:
-        patterns = (*self._rules.ignore, *self._rules.cache)
-        return table not in self._sessions and not any(re.search(it, table) for it in patterns)
-
-    def _pair(self, some: list[_Example], others: list[_Example], *, is_asked: bool) -> Iterator[Case]:
-        """Yield a race between two kinds of request, if there is a useful one.
-
-        The requests must change a common table, and both must replay correctly from the same recorded state.
-        """
-        name = f"{some[0].action.name}+{others[0].action.name}"
-        if not (is_asked or some[0].tables & others[0].tables):
-            self._account.leave_out(PAIRS, name, "they change no common table", Effect.NONE)
-            return
-        examples = sorted(
-            itertools.product(some[:30], others[:30]), key=lambda it: not it[0].rows & it[1].rows
+    def _name(self) -> Iterator[Example]:
+        """Yield the requests that wrote, and those that may write from another state, such as a refused booking."""
+        requests = [*filter(self._is_explored, self._recording.writes)]
+        requests += [it for it in self._recording.unchanged if it.statements and it.status < "500"]
+        names, facts = (
+            names_of({it: self._routes[it] for it in requests}),
+            {it: self._facts(it) for it in requests},
         )
-        for a, b in examples[:_EXAMPLES]:
-            for start, guest in ((b.write.before, a), (a.write.before, b)):
-                if not self._problem(guest, start):
-                    yield Case((a.action, b.action), start, self._sessions)
-                    return
-        self._account.leave_out(PAIRS, name, "the recording has no state in which both work", Effect.NONE)
-
-    def _problem(self, example: _Example, start: Snapshot) -> str:
-        """Replay a request from the snapshot `start`. Return how the result differs from the recorded one, or ""."""
-        self._stores.reset(start)
-        for role in self._rules.restart:
-            with self._app.killed(role):
-                pass
-        reply = example.action.perform(self._app)
-        tables = {it.table for it in settled(self._stores, start, self._quiet_s)}
-        if reply.answer is not Answer.SUCCESS:
-            return (
-                f"it {answered(reply)} in place of {example.write.status}. A token may have expired;"
-                f' if the state is in the memory of a role, set restart = ["{example.write.request.role}"]'
+        places, numbers = {it: place for place, it in enumerate(self._recording.requests)}, Counter[str]()
+        forms, former_forms, heirs = _Forms(), _Forms(), dict[str, str]()
+        for it in sorted(requests, key=lambda it: not facts[it]):
+            name, former = names[it], list[str]()
+            if it.changes and it.status >= "400":
+                name += f" -> {it.status}"
+            elif facts[it]:
+                name = forms.name(name, [fact for fact in facts[it] if fact.kind != "touch"])
+                # Earlier releases knew only routes, and explored only the first request of each form.
+                old = former_forms.name(self._routes[it], facts[it])
+                former = [old] if heirs.setdefault(old, name) == name != old else []
+            action = Action(
+                name, partial(replay, it.request, it.status, self._rules.timeout_s), tuple(former)
             )
-        return "" if tables & example.tables else "it no longer changes the stores"
+            numbers[name] += 1
+            yield Example(it, action, places[it], numbers[name], shape_of(it.changes, self._rules), facts[it])
+
+    def _is_explored(self, write: Recorded) -> bool:
+        name = f"{self._routes[write]} -> {write.status}, skipped"
+        if all(any(re.search(pattern, it.table) for pattern in self._rules.ignore) for it in write.changes):
+            self._account.leave_out(REQUESTS, name, "it changed only ignored tables", Effect.NONE)
+            return False
+        if write.status >= "500":
+            self._account.leave_out(REQUESTS, name, "it wrote and then failed, without any fault")
+        return write.status < "500"
+
+    def _facts(self, recorded: Recorded) -> list[Fact]:
+        # A POST may do nothing but renew a time, as a ping does, or set a key that expires.
+        facts = work(recorded.changes) if recorded.request.method in READS else Masks().view(recorded.changes)
+        return [it for it in facts if self._is_main(it.table)]
+
+    def _is_main(self, table: str) -> bool:
+        patterns = (*self._rules.ignore, *self._rules.cache)
+        return table not in self._recording.sessions and not any(re.search(it, table) for it in patterns)
+
+    def _case(self, *examples: Example, is_likely: bool = False) -> Case:
+        numbers = [str(it.number) for it in dict.fromkeys(examples)]
+        variant = f"{'examples' if numbers[1:] else 'example'} {' and '.join(numbers)}"
+        return Case(
+            tuple(it.action for it in examples),
+            examples[0].recorded.before,
+            frozenset(self._recording.sessions),
+            is_likely=is_likely,
+            variant="" if {*numbers} == {"1"} else variant,
+        )
+
+    def _of_kind(self, kind: list[Example]) -> Iterator[Case]:
+        """Yield the single cases of a kind, and the races of its requests with their own copies."""
+        examples = _distinct(kind)
+        if merged := len(kind) - len(examples):
+            reason = "it makes the same statements and kinds of changes as an explored request of this name"
+            self._account.leave_out(
+                REQUESTS, f"{self._case(kind[0]).title}, its repeats", reason, Effect.NONE, merged
+            )
+        for it in examples:
+            is_likely = it is kind[0] and bool(it.facts)
+            for case in (self._case(it, is_likely=is_likely), self._case(it, it, is_likely=is_likely)):
+                yield replace(case, locate=partial(_replayable, case, it))
+            if it is kind[0]:
+                yield from Repeats(it.action, it.recorded.before).variants(case)
+
+    def _races(self, kinds: list[list[Example]], *, is_named: bool) -> Iterator[Case]:
+        """Yield the races within each kind, and one for each two kinds.
+
+        No pair is skipped for its tables, since views and triggers hide which tables a request uses.
+        """
+        races: dict[Pair, list[Pair]] = {}
+        for kind in (it for it in kinds if it[0].recorded.changes):
+            races |= {
+                it: [it] for it in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2))
+            }
+        for some, others in itertools.combinations(kinds, 2):
+            if some[0].recorded.changes or others[0].recorded.changes:
+                races[some[0], others[0]] = _best_pairs(some, others)
+        ranked = sorted(races, key=lambda it: rank(races[it][0]), reverse=True)
+        firsts, best = {it: kind[0] for kind in kinds for it in kind}, dict[Example, Pair]()
+        for key in reversed(ranked):
+            if all(it.facts or it.recorded.status >= "400" for it in key):
+                best |= {firsts[it]: key for it in key if it.facts}
+        likely = {*best.values()}
+        kept = [it for place, it in enumerate(ranked) if is_named or place < MOST_RACES or it in likely]
+        if rest := len(ranked) - len(kept):
+            reason = (
+                f"only the best partners and the {MOST_RACES:,} likeliest pairs race; name others as in a+b"
+            )
+            self._account.leave_out(PAIRS, "the least likely pairs", reason, size=rest)
+        for key in kept:
+            case = self._case(*key, is_likely=key in likely)
+            yield replace(case, locate=partial(partners.locate, case, races[key], self._examples))
+
+    def _lookups(self) -> Iterator[Case]:
+        """Yield a race of two clients for each get-or-create."""
+        seen = set[str]()
+        for it in (it for it in self._examples if it.facts and it.place):
+            read = self._recording.requests[it.place - 1]
+            name = f"{self._routes[read]} then {it.action.name}"
+            if name not in seen and lookups.is_lookup(read, it.recorded):
+                seen.add(name)
+                action = Action(
+                    name, partial(lookups.get_or_create, read, it.recorded, self._rules.timeout_s)
+                )
+                case = Case((action, action), sessions=frozenset(self._recording.sessions))
+                yield replace(case, locate=partial(lookups.locate, case, it.recorded))
 
 
-def _is_among(case: Case, wanted: Sequence[str]) -> bool:
-    return sorted(case.name.split("+")) in [sorted(it.split("+")) for it in wanted]
+class _Forms:
+    """Numbers the forms that one route serves. They differ in the tables or columns that they change."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, dict[object, str]] = defaultdict(dict)
+
+    def name(self, route: str, facts: Sequence[Fact]) -> str:
+        form = frozenset(
+            (
+                it.table,
+                it.kind,
+                it.kind == "update" and frozenset(path.split(".")[0] for path, _ in it.values),
+            )
+            for it in facts
+        )
+        names = self._names[route]
+        return names.setdefault(form, f"{route} #{len(names) + 1}" if names else route)
+
+
+def _distinct(kind: list[Example]) -> list[Example]:
+    """Return the first few different requests. Those with other words go before those with only other numbers."""
+    different = [*{it.content: it for it in reversed(kind)}.values()]
+    by_words = {frozenset(filter(str.isalpha, it.words)): it for it in reversed(kind)}
+    firsts = {*by_words.values()}
+    chosen = heapq.nsmallest(MOST_EXAMPLES, different, key=lambda it: (it not in firsts, it.place))
+    return sorted(chosen, key=lambda it: it.place)
+
+
+def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
+    """Return the likeliest pairs of different requests, from the first and the last requests of two kinds."""
+    if some is not others and len(some) == len(others) == 1:
+        return [(some[0], others[0])]
+    ends = ([*it[:MOST_EXAMPLES], *it[MOST_EXAMPLES:][-MOST_EXAMPLES:]] for it in (some, others))
+    pairs = dict.fromkeys((a, b) if a.place < b.place else (b, a) for a, b in itertools.product(*ends))
+    # A copy is a partner only if it did something else, as when it was refused at a limit.
+    return heapq.nlargest(
+        _MOST_PAIRS, (it for it in pairs if some is not others or it[0].content != it[1].content), key=rank
+    )
+
+
+def _replayable(case: Case, example: Example, bench: Bench) -> Case:
+    """Return a case if its request still does what it did in the recording. Raises LeftOut."""
+    run, recorded = probe(bench, example.action, case.start), example.recorded
+    if run.reply.answer is Answer.NONE:
+        raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
+    if run.reply.status != recorded.status:
+        raise LeftOut(
+            f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}. A token may have expired;"
+            f' if the state is in the memory of a role, set restart = ["{recorded.request.role}"]'
+        )
+    if {it.table for it in run.changes}.isdisjoint(it.table for it in example.facts or recorded.changes):
+        raise LeftOut("it cannot be replayed: it no longer changes the stores")
+    return case
+
+
+def _spellings(name: str, cases: Sequence[Case]) -> list[str]:
+    """Return today's names for a name of an earlier release, or for a pair in the other order."""
+    return [
+        case.name
+        for case in cases
+        for names in itertools.product(*((it.name, *it.former_names) for it in case.actions))
+        if sorted(names) == sorted(name.split("+"))
+    ]

@@ -7,11 +7,12 @@ import socket
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from html.parser import HTMLParser
-from urllib.parse import unquote, urlsplit
+from urllib.parse import parse_qsl, unquote
 
 from crosswind.clusters.proxies.exchanges import operations
 from crosswind.clusters.proxies.exchanges.http1 import route
 from crosswind.harness.explore.judgement.actions import Answer, Reply
+from crosswind.harness.explore.state.masks import leaves
 from crosswind.harness.scripted import App
 
 Headers = Sequence[tuple[str, str]]
@@ -30,8 +31,25 @@ class Request:
     body: bytes
 
     @property
+    def path(self) -> str:
+        return self.target.partition("?")[0]
+
+    @property
     def parts(self) -> list[str]:
-        return [*map(unquote, urlsplit(self.target).path.split("/"))]
+        return [*map(unquote, self.path.split("/"))]
+
+    @property
+    def query(self) -> dict[str, str]:
+        return dict(parse_qsl(self.target.partition("?")[2], keep_blank_values=True))
+
+    @property
+    def fields(self) -> dict[str, str]:
+        """Return the values of a body that is JSON or a form, by their paths."""
+        text = self.body[: operations.BODY_BYTES].decode(errors="replace")
+        return {path: leaf or "" for path, leaf in leaves(text)} or dict(parse_qsl(text))
+
+    def header(self, name: str) -> str:
+        return next((value for it, value in self.headers if it.lower() == name), "")
 
     def name(self, values: Collection[str] = ()) -> str:
         """Return a name for the request with ids replaced by *, such as "POST /orders/*/pay".
@@ -41,7 +59,8 @@ class Request:
         first, *rest = route(self.target).lstrip("/").split("/")
         path = "/".join(["", first, *("*" if it and it in values else it for it in rest)])
         headers = {
-            name.lower().encode(): value.encode(errors="surrogateescape") for name, value in self.headers
+            name.lower().encode(errors="replace"): value.encode(errors="surrogateescape")
+            for name, value in self.headers
         }
         operation = operations.in_head(self.target, headers)
         if not operation and b"json" in headers.get(b"content-type", b""):
@@ -49,18 +68,23 @@ class Request:
         # A + joins the names of a pair.
         return f"{self.method} {path} {operation}".strip().replace("+", ",")
 
+    def head(self, *more: tuple[str, str]) -> bytes:
+        lines = [f"{self.method} {self.target} HTTP/1.1", *map(": ".join, (*self.headers, *more)), "\r\n"]
+        return "\r\n".join(lines).encode(errors="surrogateescape")
+
     def send(self, link: socket.socket) -> http.client.HTTPResponse:
-        """Send the request on a new connection, and return the head of its response. Raises BROKEN."""
-        connection = http.client.HTTPConnection("")
-        connection.sock = link
-        # This also asks for a body without compression, which can be compared.
-        connection.putrequest(self.method, self.target, skip_host=True)
-        for name, value in self.headers:
-            connection.putheader(name, value.encode(errors="surrogateescape"))
+        """Send the request on a new connection, and return the head of its final response. Raises BROKEN."""
+        more = [("Accept-Encoding", "identity")]  # a compressed body cannot be compared
         if self.body or self.method not in READS:
-            connection.putheader("Content-Length", str(len(self.body)))
-        connection.endheaders(self.body)
-        return connection.getresponse()
+            more.append(("Content-Length", str(len(self.body))))
+        link.sendall(self.head(*more) + self.body)
+        response = http.client.HTTPResponse(link, method=self.method)
+        response.begin()
+        # http.client skips only 100 Continue, and not 103 Early Hints. Without headers, it reads the next head.
+        while response.status < 200:
+            response.headers = None  # type: ignore[assignment]
+            response.begin()
+        return response
 
 
 BROKEN = (OSError, http.client.HTTPException)
@@ -76,7 +100,7 @@ def status_of(response: http.client.HTTPResponse) -> str:
 
 
 def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -> Reply:
-    """Send a request again. It is a success if it gets the status of the recording."""
+    """Send a request again. It is a success if it gets the recorded redirect, or any 2xx in place of another."""
     address = app.address(request.role)
     try:
         with (
@@ -92,7 +116,12 @@ def replay(request: Request, recorded_status: str, timeout_s: float, app: App) -
         return Reply(Answer.ERROR, "with a broken connection")
     status, kind = status_of(response), response.getheader("Content-Type", "")
     failure = Answer.REFUSAL if 400 <= response.status < 500 else Answer.ERROR
-    answer, text = Answer.SUCCESS if status == recorded_status else failure, body.decode(errors="replace")
+    # A request that was refused in the recording may work from another state, with a status that is not known.
+    is_usual = status == recorded_status or status[0] == recorded_status[0] == "2" or recorded_status >= "400"
+    answer, text = (
+        Answer.SUCCESS if is_usual and response.status < 400 else failure,
+        body.decode(errors="replace"),
+    )
     if response.getheader("Content-Encoding", "identity") != "identity" or "\0" in text:
         return Reply(answer, status)
     return (

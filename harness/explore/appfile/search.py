@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import shlex
 import shutil
 import socket
@@ -20,9 +19,11 @@ from crosswind.harness.explore.appfile import compose, roles, shell, urls
 from crosswind.harness.explore.appfile.cases import REQUESTS, Chooser
 from crosswind.harness.explore.appfile.confinement import Confinement
 from crosswind.harness.explore.appfile.file import AppFile, variable
-from crosswind.harness.explore.appfile.recorder import Recorder, Write
+from crosswind.harness.explore.appfile.front import Front
+from crosswind.harness.explore.appfile.recorder import Recorded, Recorder
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.pairs import of_commands
 from crosswind.harness.explore.search.arguments import links_of
 from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App
@@ -66,7 +67,8 @@ def explore_file(
             cases, url = _of_commands(file, commands, names), ""
         else:
             session = _Session(file, commands, recorded, dict(_listeners(file, stack)), names)
-            cases, url = session.cases, session.url
+            stack.callback(session.front.close)
+            cases, url, rules = session.cases, session.url, replace(rules, prepare=session.prepare)
         system = (
             replace(file.compose, enclosure=confinement)
             if file.compose
@@ -89,16 +91,7 @@ def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> 
             f'{file.path}: commands: missing; add one, such as commands.pay = "curl -X POST $URL/pay", or record'
             " requests with `-- COMMAND` or --record"
         )
-    actions = {name: commands.action(name) for name in file.commands}
-    pairs = [] if names else [Case(it, if_shared=True) for it in itertools.combinations(actions.values(), 2)]
-    names = [*dict.fromkeys(names)] or [it for name in actions for it in (name, f"{name}+{name}")]
-    for name in names:
-        if name.count("+") > 1 or not {*name.split("+")} <= actions.keys():
-            raise PlanError(
-                f"{name}: expected a command of {file.path}, or two with + between them; there are:"
-                f" {', '.join(actions)}. To record a command, put it after `--`"
-            )
-    return [Case(tuple(actions[it] for it in name.split("+"))) for name in names] + pairs
+    return of_commands({commands.action(name): it for name, it in file.commands.items()}, names, file.path)
 
 
 def _listeners(file: AppFile, stack: contextlib.ExitStack) -> Iterator[tuple[str, socket.socket]]:
@@ -131,7 +124,7 @@ class _Session:
         self._file, self._commands, self._listeners, self._names = file, commands, listeners, names
         self._addresses = {role: "{}:{}".format(*it.getsockname()) for role, it in listeners.items()}
         self.url = f"http://{next(iter(self._addresses.values()))}"
-        self._command = command
+        self._command, self.front = command, Front()
         may_be_made = any(it.setup for it in file.services.values())
         if (
             command
@@ -147,25 +140,34 @@ class _Session:
     def _is_script(self) -> bool:
         return len(self._command) == 1 and shlex.quote(self._command[0]) != self._command[0]
 
+    def prepare(self, app: App) -> None:
+        """Run `prepare`, during which a service may already call its own address."""
+        for role, listener in self._listeners.items():
+            self.front.serve(app, role, listener)
+        self._commands.prepare(app)
+
     def cases(self, app: App, stores: Stores, account: Account) -> list[Case]:
         rules, has_workers = self._file.rules, any(not app.node(it).address for it in app.names)
         quiet_s = rules.quiet_s or (WORKER_QUIET_S if has_workers else QUIET_S)
 
-        def tell(write: Write) -> None:
+        def tell(write: Recorded) -> None:
             if not self._command:
                 print(
                     f"  recorded {write.request.name()}: {', '.join(sorted({it.table for it in write.changes}))}",
                     flush=True,
                 )
 
-        with Recorder(
-            app, stores, self._listen(app), quiet_s, rules.timeout_s, tell
-        ).recording() as recording:
-            code = self._run(app) if self._command else self._wait()
+        self.front.recorder = recorder = Recorder(app, stores, quiet_s, rules.timeout_s, tell)
+        for role, listeners in self._listen(app).items():
+            for listener in listeners:
+                self.front.serve(app, role, listener)
+        code = self._run(app) if self._command else self._wait()
+        recording = recorder.finish()
+        self.front.hang_up()
         print(
             f"recorded {count(recording.seen, 'request')}, of which {len(recording.writes)} wrote", flush=True
         )
-        statuses = {status for _, status in recording.unchanged}
+        statuses = {it.status for it in recording.unchanged}
         if code:
             problem = f"the recorded command exited with {code}; make it pass without faults"
         elif not recording.seen:
@@ -182,16 +184,11 @@ class _Session:
                     ". If the application checks the host or the origin, give it $URL as its own address"
                 )
             account.leave_out(RECORDINGS, "the recording", problem)
-        chooser = Chooser(recording, app, stores, rules, quiet_s, account)
-        cases = chooser.cases(self._names)
+        cases = Chooser(recording, rules, account).cases(self._names)
         for it in account:
             if it.unit == REQUESTS and not it.is_gap:  # the summary has the gaps
                 print(f"  {it.case}{f' ({it.size} times)' if it.size > 1 else ''}: {it.reason}")
-        for name in {part for it in self._names for part in it.split("+")} - {*chooser.names}:
-            raise PlanError(
-                f"{name}: no such request was recorded; there are: {', '.join(chooser.names) or 'none'}"
-            )
-        return [replace(it, is_named=bool(self._names)) for it in cases]
+        return cases
 
     def _listen(self, app: App) -> dict[str, list[socket.socket]]:
         """Return the recorder's sockets by role. With a Compose file, the recorder also takes the published ports."""

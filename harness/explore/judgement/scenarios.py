@@ -7,12 +7,12 @@ import inspect
 import json
 from collections.abc import Callable, Sequence
 
-from crosswind.harness.explore.evidence import FAILURES
-from crosswind.harness.explore.points import fault_names
-from crosswind.harness.explore.scenario import expect_function
-
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.faults.points import fault_names
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply
+from crosswind.harness.explore.judgement.pairs import Repeats
+from crosswind.harness.explore.running.evidence import FAILURES
+from crosswind.harness.explore.running.scenario import expect_function
 from crosswind.harness.scripted import App
 from crosswind.reports.exploration.order import RACE
 
@@ -22,7 +22,7 @@ Function = Callable[..., object]
 
 
 def cases_of(scenario: Function | Sequence[Function], faults: str | Sequence[str] | None) -> list[Case]:
-    """Return the cases for one scenario, or a single race case for a pair of scenarios. Raises PlanError."""
+    """Return the cases for one scenario, or the races of a pair of scenarios. Raises PlanError."""
     if isinstance(scenario, Sequence):
         if len(scenario) != 2 or faults not in (None, RACE):
             raise PlanError(
@@ -31,13 +31,18 @@ def cases_of(scenario: Function | Sequence[Function], faults: str | Sequence[str
             )
         first, second = map(_action, scenario)
         if scenario[0] is scenario[1]:
-            return [Case((first, first))]
-        return [
-            Case((first, Action(second.name + "2", second.perform) if first.name == second.name else second))
-        ]
+            return _races(first, first)
+        return _races(
+            first, Action(second.name + "2", second.perform) if first.name == second.name else second
+        )
     action = _action(scenario)
     has_race = faults is None or RACE in fault_names(faults)
-    return [Case((action,)), *([Case((action, action))] if has_race else [])]
+    return [Case((action,)), *(_races(action, action) if has_race else [])]
+
+
+def _races(first: Action, second: Action) -> list[Case]:
+    race = Case((first, second))
+    return [race, *Repeats(first).variants(race)]
 
 
 def _action(scenario: Function) -> Action:

@@ -1,48 +1,131 @@
-"""Which commands and recorded requests are explored, and in which order."""
+"""Which commands and recorded requests get cases, under which titles, and which of them come first."""
 
-from datetime import UTC, datetime
-
-from crosswind.harness.explore.stopping import Limits
+import pytest
 
 from crosswind import Rules
-from crosswind.harness.explore.appfile.cases import Chooser
-from crosswind.harness.explore.appfile.file import read
-from crosswind.harness.explore.appfile.recorder import Recording, Write
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.cases import MOST_EXAMPLES, Chooser
+from crosswind.harness.explore.appfile.recorder import Recorded, Recording
 from crosswind.harness.explore.appfile.replay import Request
-from crosswind.harness.explore.appfile.search import _of_commands
-from crosswind.harness.explore.appfile.shell import Shell
-from crosswind.harness.explore.judgement.api import in_turn
+from crosswind.harness.explore.judgement.actions import Action
+from crosswind.harness.explore.judgement.pairs import of_commands
 from crosswind.harness.explore.state import Change
 from crosswind.reports.account import Account
+from crosswind.reports.exploration.result import TRIAL_VARIABLE
+
+ROW = Change("votes", "900", None, {"kind": "down"})
 
 
-def test_a_login_is_skipped_unless_it_also_does_work(monkeypatch):
-    def stamped(column):
-        return Change("users", "1", {column: None}, {column: datetime.now(UTC).isoformat()})
+def sent(line, *changes, status="200", statements=("INSERT votes",), text=""):
+    method, target, body = [*line.split(" ", 2), ""][:3]
+    request = Request("api", method, target, (), body.encode())
+    return Recorded(request, status, None, None, changes, frozenset(statements), text)
 
-    session = Change("visitors", "a", None, {"ticket": "a"})
-    changes = {
-        "/login": (session, stamped("last_login")),
-        "/confirm": (session, stamped("confirmed_at")),
-        "/ping": (stamped("last_ping"),),
-    }
-    writes = [Write(Request("api", "POST", path, (), b""), "200", None, it) for path, it in changes.items()]
-    monkeypatch.setattr(Chooser, "_problem", lambda *_: "")
-    chooser = Chooser(
-        Recording(3, writes, sessions={"visitors"}), None, None, Rules(), 0, account := Account()
+
+def cases_of(*requests, wanted=(), account=None):
+    recording = Recording(len(requests), [*requests], sessions={"visitors"})
+    cases = Chooser(recording, Rules(ignore=["^noise$"]), Account() if account is None else account).cases(
+        wanted
     )
-    assert [it.name for it in chooser.cases() if len(it.actions) == 1] == ["POST /confirm", "POST /ping"]
-    assert [it.case for it in account] == ["POST /login, skipped"]
+    assert len({it.title for it in cases}) == len(cases)
+    return cases
 
 
-def test_pairs_of_commands_come_last_and_under_a_time_limit_all_races_do(tmp_path):
-    (tmp_path / "app.toml").write_text('roles.db = "redis"\ncommands = { a = "true", b = "true" }')
-    file = read(tmp_path / "app.toml")
+def singles(cases):
+    return {it.title: it.is_likely for it in cases if len(it.actions) == 1}
 
-    def turns(names, time_limit_s=None):
-        cases = in_turn(_of_commands(file, Shell(file), names), Limits(False, time_limit_s))
-        return " ".join(it.name + "?" * it.if_shared for it in cases)
 
-    assert turns([]) == "a+a a b+b b a+b?"
-    assert turns([], 100) == "a b a+a b+b a+b?"
-    assert turns(["a+b", "a"]) == "a a+b"
+@pytest.mark.parametrize(
+    ("one", "other", "titles"),
+    [
+        ("/?action=up&id=4", "/?action=down&id=5", ["/?action=up", "/?action=down"]),
+        ("/?r=/v2/tags/7", "/?r=/v2/posts", ["/?r=/v2/tags/*", "/?r=/v2/posts"]),
+        ("/ajax op=up", '/ajax {"op": "down"}', ["/ajax?op=up", "/ajax?op=down"]),
+        ("/a?up", "/a?down", ["/a?up", "/a?down"]),
+        ("/a?token=swordfish", "/a?token=marlin", ["/a", "/a, example 2"]),
+        ("/a richtung=auf", "/a richtung=ab", ["/a", "/a, example 2"]),
+    ],
+)
+def test_different_requests_are_told_apart(one, other, titles):
+    cases = cases_of(sent(f"POST {one}", ROW), sent(f"POST {other}", ROW))
+    assert [*singles(cases)] == [f"POST {it}" for it in titles]
+    assert any(it.is_likely and len({*it.actions}) == 2 for it in cases)
+
+
+def test_only_the_request_that_a_release_explored_has_its_former_name():
+    words = sent("POST /polls", Change("polls", "1", None, {"yes": "up", "no": "down"}))
+    requests = words, sent("PUT /polls/1/up", ROW), sent("PUT /polls/1/down", ROW)
+    assert {it.name: it.former_names for case in cases_of(*requests) for it in case.actions} == {
+        "POST /polls": (),
+        "PUT /polls/*/up": ("PUT /polls/*/*",),
+        "PUT /polls/*/down": (),
+    }
+    assert [it.title for it in cases_of(*requests, wanted=["PUT /polls/*/*"])] == ["PUT /polls/*/up"]
+
+
+def test_only_requests_with_the_same_statements_are_merged_and_the_account_says_so():
+    many = [sent(f"POST /a n={it}", ROW) for it in range(20)]
+    last = sent("POST /a n=all", ROW), sent("POST /a n=0", ROW, statements=["SELECT votes", "INSERT votes"])
+    titles = singles(cases_of(*many, *last, account=(account := Account())))
+    assert (titles["POST /a, example 21"], titles["POST /a, example 22"]) == (False, True)
+    assert [(it.case, it.size) for it in account] == [("POST /a, its repeats", 21 - MOST_EXAMPLES)]
+
+
+def test_a_guess_only_postpones_a_request():
+    cases = cases_of(
+        sent("POST /login", Change("visitors", "a", None, {"ticket": "a"})),
+        sent("POST /vote", ROW, status="422"),
+        sent("POST /noise", Change("noise", "1", None, {"n": 1})),
+        sent("POST /broken", ROW, status="500"),
+        account=(account := Account()),
+    )
+    assert singles(cases) == {"POST /login": False, "POST /vote -> 422": True}
+    assert "POST /login+POST /vote -> 422" in [it.title for it in cases]
+    assert [it.case for it in account if it.is_gap] == ["POST /broken -> 500, skipped"]
+
+
+def test_the_best_partner_shares_a_row_or_deletes_the_parent():
+    cases = cases_of(
+        sent("POST /polls/7/votes", ROW),
+        sent("PUT /me/name", Change("users", "1", {"name": "a"}, {"name": "b"})),
+        sent("DELETE /polls/7", Change("polls", "7", {"id": 7}, None)),
+        sent("PUT /me/town", Change("users", "1", {"town": "a"}, {"town": "b"})),
+    )
+    pairs = [it for it in cases if len({*it.actions}) == 2]
+    assert len(pairs) == 6
+    assert [it.title for it in pairs if it.is_likely] == [
+        "PUT /me/name+PUT /me/town",
+        "POST /polls/*/votes+DELETE /polls/*",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("target", "status", "text", "is_lookup"),
+    [
+        ("/tags/red", "404", "", True),
+        ("/tags?name=red", "200", "[]", True),
+        ("/tags?name=red", "200", '[{"name": "red", "parent": null}]', False),
+        ("/tags", "200", "[]", False),
+        ("/tags?board=3", "200", "[]", False),
+    ],
+)
+def test_a_list_before_a_write_is_no_get_or_create(target, status, text, is_lookup):
+    cases = cases_of(
+        sent(f"GET {target}", status=status, text=text), sent("POST /tags name=red&board=3", ROW)
+    )
+    assert any(" then " in it.name for it in cases) is is_lookup
+
+
+def test_a_name_has_its_variants_and_a_repeated_trial_has_one_case(monkeypatch):
+    def titles(*names):
+        return [it.title for it in of_commands({Action(it, print): it for it in "ab"}, names, "app.toml")]
+
+    assert [it for it in titles() if "," not in it] == ["a", "b", "a+a", "b+b", "a+b"]
+    assert titles("b+a", "a") == ["a", "b+a", "b+a, at the limit"]
+    with pytest.raises(PlanError, match="there are: a, b"):
+        titles("a+c")
+    monkeypatch.setenv(TRIAL_VARIABLE, "race")
+    assert titles("a+a") == ["a+a"] and titles("a+a, after one run") == ["a+a, after one run"]
+    requests = sent("POST /a n=1", ROW), sent("POST /a n=2", ROW), sent("POST /a n=3", status="409")
+    for case in cases_of(*requests):
+        assert [it.title for it in cases_of(*requests, wanted=[case.title])] == [case.title]

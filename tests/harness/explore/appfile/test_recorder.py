@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,7 +12,10 @@ import pytest
 import crosswind
 from crosswind.harness.explore.appfile import cases, recorder, roles
 from crosswind.harness.explore.appfile.file import read
-from crosswind.harness.explore.state import Stores, stores_of
+from crosswind.harness.explore.appfile.front import Front
+from crosswind.harness.explore.judgement.actions import LeftOut
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.reports.account import Account
 
 pytestmark = pytest.mark.systems
@@ -49,7 +53,7 @@ async def use(url):
         await http.post("/notes/alice/rename", data={"title": "a"})
         await http.put("/event/upload", data=chunks())
         slow = {"takes_s": 1.2 * recorder.LONG_POLL_S}
-        await http.get("/event/unsubscribe", params=slow, headers={"Accept": "text/html,*/*;q=0.8"})
+        await http.get("/event/unsubscribe", params=slow)
         for what in ("nonce", "limited", "nothing"):
             await http.post(f"/event/{what}")
         poll.cancel()
@@ -60,28 +64,33 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
     file, account = read(tmp_path / "app.toml"), Account()
     with (
         crosswind.start(roles.system(file)) as app,
-        Stores(stores_of(app)) as stores,
+        ExitStack() as stack,
         socket.create_server(("127.0.0.1", 0)) as listener,
+        closing(Front()) as front,
     ):
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        with recorder.Recorder(app, stores, {"api": [listener]}, 0.02, 60, bool).recording() as recording:
-            asyncio.run(use(url))
-        chosen = cases.Chooser(
-            recording, app, stores, replace(file.rules, timeout_s=60), 0.02, account
-        ).cases()
-        by_name = {it.name: it for it in chosen}
+        bench = Bench(app, replace(file.rules, timeout_s=60), Traffic(app, str, {}), stack)
+        front.recorder = recorder.Recorder(app, stores := bench.stores, 0.02, 60, bool)
+        front.serve(app, "api", listener)
+        asyncio.run(use(url))
+        recording = front.recorder.finish()
+        chosen = cases.Chooser(recording, bench.rules, account).cases()
+        by_name = {it.title: it for it in chosen}
+        with pytest.raises(LeftOut, match="410 in place of 200"):
+            by_name["POST /event/nonce"].locate(bench)
         # Both requests of a pair work in its state, and of two renames it has the one of the starred note.
-        pair = by_name["POST /notes/*/star+POST /notes/*/rename"]
+        pair = by_name["POST /notes/*/star+POST /notes/*/rename"].locate(bench)
         stores.reset(pair.start)
         assert [it.perform(app).status for it in pair.actions] == ["303 to /notes"] * 2
         assert [it.new for it in stores.read() if it.table == "notes"] == [
             {"slug": "alice", "title": "a", "starred": True}
         ]
-    assert [it.name for it in chosen if len(it.actions) == 1] == [
+    assert [it.name for it in chosen if len(it.actions) == 1 and it.is_likely] == [
         *("POST /notes", "POST /notes/*/star", "POST /notes/*/rename"),
-        *("PUT /event/upload", "GET /event/unsubscribe"),
+        *("PUT /event/upload", "GET /event/unsubscribe", "POST /event/nonce", "POST /event/limited -> 429"),
     ]
-    assert "POST /notes+POST /notes" in by_name and pair.sessions == {"visitors"}
+    assert {"POST /login", "GET /notes", "POST /notes+PUT /event/upload"} <= by_name.keys()
+    assert pair.sessions == {"visitors"}
     assert any(
         it.new["what"] == "upload of 8 bytes"
         for w in recording.writes
@@ -93,12 +102,7 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
         ("GET /stream, not recorded", "stream", True),
         ("GET /poll, not recorded", "long poll", True),
         ("GET /socket, not recorded", "WebSocket", True),
-        ("POST /event/nonce", "410 in place of 200", True),
-        ("POST /login, skipped", "sessions", False),
-        ("GET /notes, skipped", "sessions", False),
-        ("POST /notes, its repeats", "repeats", False),
-        ("POST /event/limited -> 429, skipped", "failed", False),
+        ("GET /notes, its repeats", "same statements", False),
         ("POST /event/nothing -> 200", "nothing", False),
-        ("POST /notes+PUT /event/upload", "no common table", False),
     ]:
         assert word in reasons[case][0] and reasons[case][1] is is_gap, case

@@ -1,0 +1,210 @@
+"""The HTTP proxy at $URL. It passes requests on as they came, and hands those of clients to the recorder.
+
+HTTP libraries refuse bytes that applications accept, such as raw UTF-8 in a query, so requests are parsed here.
+Each connection carries one request.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from io import BufferedReader
+from threading import Thread
+
+from crosswind.clusters.machine import process_tree
+from crosswind.harness.explore.appfile.recorder import Fetched, Recorder
+from crosswind.harness.explore.appfile.replay import BROKEN, Request
+from crosswind.harness.scripted import App
+
+MOST_BODY_BYTES, _MOST_LINE_BYTES = 64 * 2**20, 2**16
+WEBSOCKET = "it opens a WebSocket, whose messages were passed on and cannot be replayed"
+NO_ANSWER = "the application did not answer it during the recording"
+_OF_ONE_HOP = "connection|keep-alive|proxy-connection|te|transfer-encoding|upgrade|trailer"
+_NOT_SENT = re.compile(f"{_OF_ONE_HOP}|content-length|expect|accept-encoding", re.IGNORECASE)
+
+
+class _Refusal(Exception):
+    """A request that is not passed on. The arguments are the status and the reason."""
+
+
+class Front:
+    """Serves $URL for a whole exploration, since a service may call its own address in each trial.
+
+    recorder: gets the clients' requests. Without one they are refused, since an open browser would disturb the trials
+    """
+
+    def __init__(self) -> None:
+        self.recorder: Recorder | None = None
+        self._listeners: list[socket.socket] = []
+        self._links: set[socket.socket] = set()
+
+    def serve(self, app: App, role: str, listener: socket.socket) -> None:
+        def accept() -> None:
+            with suppress(OSError):
+                while True:
+                    _start(partial(self._handle, app, role, listener.accept()[0]))
+
+        if listener not in self._listeners:
+            self._listeners.append(listener)
+            listener.settimeout(None)
+            _start(accept)
+
+    def hang_up(self) -> None:
+        """End the recording's streams and long polls."""
+        self.recorder = None
+        _shut(*self._links)
+
+    def close(self) -> None:
+        _shut(*self._listeners, *self._links)
+        for listener in self._listeners:
+            listener.close()
+
+    def _handle(self, app: App, role: str, client: socket.socket) -> None:
+        with suppress(*BROKEN), client, client.makefile("rb") as reader, socket.socket() as server:
+            self._links.update((client, server))
+            try:
+                self._pass_on(app, role, client, reader, server)
+            except _Refusal as refusal:
+                client.sendall("HTTP/1.1 {} \r\nConnection: close\r\n\r\n{}\n".format(*refusal.args).encode())
+                client.shutdown(socket.SHUT_WR)
+                while reader.read1():  # unread bytes would reset the connection
+                    pass
+            finally:
+                self._links.difference_update((client, server))
+
+    def _pass_on(
+        self, app: App, role: str, client: socket.socket, reader: BufferedReader, server: socket.socket
+    ) -> None:
+        # A service's own call is a part of the request that it serves, so it must not wait for that request's end.
+        is_own = _is_of_service(app, client, if_closed=not self.recorder)
+        request, recorder = _read_head(role, reader), None if is_own else self.recorder
+        if not (is_own or recorder):
+            raise _Refusal(503, "the recording is over")
+        address, gaps = app.address(role, direct=is_own), recorder.recording.passed if recorder else {}
+        if recorder:
+            recorder.recording.seen += 1
+        if request.header("upgrade").lower() == "websocket":
+            gaps[request.name()] = WEBSOCKET
+            server.connect((address.host, address.port))
+            server.sendall(request.head())
+            _start(partial(_pump, reader.read1, server))
+            _pump(server.recv, client)
+            return
+
+        def fetch() -> Fetched:
+            try:
+                server.connect((address.host, address.port))
+                response = request.send(server)
+                kind = response.getheader("Content-Type", "")
+                return response, None if re.search(
+                    "event-stream|ndjson|x-mixed-replace", kind
+                ) else response.read()
+            except BROKEN:
+                raise _Refusal(502, NO_ANSWER) from None
+
+        try:
+            if request.header("expect").lower() == "100-continue":
+                client.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
+            headers = [it for it in request.headers if not _NOT_SENT.fullmatch(it[0])]
+            request = replace(request, headers=headers, body=_read_body(request, reader))
+            fetched = recorder.record(request, fetch) if recorder else fetch()
+        except _Refusal as refusal:
+            if self.recorder:
+                gaps.setdefault(request.name(), refusal.args[1])
+            raise
+        with fetched[0]:
+            _answer(app, request, fetched, client)
+
+
+def _is_of_service(app: App, client: socket.socket, *, if_closed: bool) -> bool:
+    """Tell whether a process of the application has made a connection."""
+    from crosswind.clusters.proxies.socket_watch import owners, sockets  # only for Linux
+
+    pids = [pid for name in app.names if (pid := app.node(name).pid)]
+    if not pids or client.family != socket.AF_INET:
+        return False
+    if not (inode := sockets.inode_of(client.getpeername(), client.getsockname())):
+        return if_closed
+    return bool(owners.Owners(lambda: dict.fromkeys(process_tree.family(pids), "")).find([inode]))
+
+
+def _line(reader: BufferedReader) -> str:
+    if not (line := reader.readline(_MOST_LINE_BYTES)).endswith(b"\n"):
+        raise _Refusal(400, "a line of the request is cut off or too long")
+    return line.rstrip(b"\r\n").decode(errors="surrogateescape")
+
+
+def _read_head(role: str, reader: BufferedReader) -> Request:
+    start = reader.peek()[:1].isalpha() and re.fullmatch(r"([A-Za-z-]+) (.+) HTTP/1\.[01]", _line(reader))
+    if not start:
+        raise _Refusal(400, "only plain HTTP/1 is recorded")
+    fields = (it.partition(":") for it in iter(partial(_line, reader), ""))
+    return Request(role, start[1], start[2], [(name, value.strip(" \t")) for name, _, value in fields], b"")
+
+
+def _read_body(request: Request, reader: BufferedReader) -> bytes:
+    body = bytearray()
+
+    def read(length: str, base: int) -> int:
+        if not re.fullmatch("[0-9]{1,20}" if base == 10 else "[0-9a-fA-F]+", length):
+            raise _Refusal(400, "the length of its body is no number")
+        if len(body) + (size := int(length, base)) > MOST_BODY_BYTES:
+            raise _Refusal(
+                413, f"its body has more than {MOST_BODY_BYTES >> 20} MB, so the recorder answered 413"
+            )
+        body.extend(data := reader.read(size))
+        if len(data) < size:
+            raise _Refusal(400, "its body is cut off")
+        return size
+
+    if "chunked" in request.header("transfer-encoding").lower():
+        while read(_line(reader).partition(";")[0].strip(), 16):
+            _line(reader)
+        while _line(reader):  # the trailers
+            pass
+    else:
+        read(request.header("content-length") or "0", 10)
+    return bytes(body)
+
+
+def _answer(app: App, request: Request, fetched: Fetched, client: socket.socket) -> None:
+    (response, body), real = fetched, app.address(request.role, direct=True)
+    # An application that was not given $URL puts one of these into its links, which lead past the recorder.
+    names = (app.address(request.role), real, f"localhost:{real.port}", f"127.0.0.1:{real.port}")
+    own = re.compile(rf"http://(?:{'|'.join(map(re.escape, map(str, names)))})\b".encode())
+    url = f"http://{request.header('host')}".encode(errors="surrogateescape")
+    headers = [it for it in response.getheaders() if not re.fullmatch(_OF_ONE_HOP, it[0].lower())]
+    if body:
+        body = own.sub(lambda _: url, body) if "html" in response.getheader("Content-Type", "") else body
+        headers = [it for it in headers if it[0].lower() != "content-length"]
+        headers.append(("Content-Length", str(len(body))))
+    lines = [
+        f"HTTP/1.1 {response.status} {response.reason}",
+        *map(": ".join, headers),
+        "Connection: close\r\n\r\n",
+    ]
+    client.sendall(own.sub(lambda _: url, "\r\n".join(lines).encode("latin-1")) + (body or b""))
+    if body is None:
+        _pump(response.read1, client)
+
+
+def _pump(read: Callable[[int], bytes], target: socket.socket) -> None:
+    with suppress(*BROKEN, ValueError):  # the other direction may have closed the reader
+        while data := read(_MOST_LINE_BYTES):
+            target.sendall(data)
+    _shut(target)
+
+
+def _shut(*links: socket.socket) -> None:
+    """Wake the threads that wait on these sockets."""
+    for link in links:
+        with suppress(OSError):
+            link.shutdown(socket.SHUT_RDWR)
+
+
+def _start(function: Callable[[], None]) -> None:
+    Thread(target=function, name="recorder", daemon=True).start()

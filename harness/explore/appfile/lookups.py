@@ -1,0 +1,57 @@
+"""Recognises get-or-create in a recording: a client looks something up, finds nothing, and creates it.
+
+A recording does not show why a client wrote. So a read counts only if it asked for what the write then creates,
+and not if it merely listed what is there.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from crosswind.harness.explore.appfile.recorder import Recorded, work
+from crosswind.harness.explore.appfile.replay import replay
+from crosswind.harness.explore.judgement.actions import Answer, Case, LeftOut, Reply
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.pairs import probe
+from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens
+from crosswind.harness.scripted import App
+from crosswind.reports.account import Effect
+
+
+def is_lookup(read: Recorded, write: Recorded) -> bool:
+    if work(read.changes) or write.status >= "400":
+        return False
+    asked, sent = (
+        {value for value in (*it.query.values(), *it.fields.values()) if any(map(str.isalpha, value))}
+        for it in (read.request, write.request)
+    )
+    keys = {*asked, read.request.parts[-1]} & sent
+    if read.status == "404":
+        return True
+    if read.text is None or not keys or read.status >= "300":
+        return False
+    # A reply may repeat the question beside its empty result. A row that was found lies deeper in it.
+    nested = {leaf for path, leaf in leaves(read.text) if "." in path}
+    return not keys <= nested
+
+
+def get_or_create(read: Recorded, write: Recorded, timeout_s: float, app: App) -> Reply:
+    """Repeat the read, and the write if the read still finds nothing. To find and to create are the same success."""
+    reply = replay(read.request, read.status, timeout_s, app)
+    if reply.status == read.status and (
+        read.status == "404" or _plain(reply.text) == _plain(read.text or "")
+    ):
+        reply = replay(write.request, write.status, timeout_s, app)
+    return Reply(Answer.SUCCESS, write.status) if reply.answer is Answer.SUCCESS else reply
+
+
+def locate(race: Case, write: Recorded, bench: Bench) -> Case:
+    """Check that the read guards the write: the two write once, and not again."""
+    first = probe(bench, race.actions[0], write.before)
+    if not first.works or probe(bench, race.actions[0], first.end).shape >= first.shape:
+        raise LeftOut("the read does not tell whether the write is done", Effect.NONE)
+    return replace(race, start=write.before)
+
+
+def _plain(text: str) -> str:
+    return without_tokens(TIME.sub("", text))

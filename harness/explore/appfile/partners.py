@@ -1,0 +1,123 @@
+"""Ranks the pairs of recorded requests, and finds the state from which a pair races."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+from crosswind.harness.explore.appfile.recorder import Recorded
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.pairs import Shape, probe
+from crosswind.harness.explore.state import Fact, Snapshot
+from crosswind.reports.account import Effect
+
+_WORD = re.compile(r"[\w-]+")
+
+
+@dataclass(frozen=True, eq=False, repr=False)
+class Example:
+    """A recorded request that can be replayed.
+
+    place: its position in the recording. number: its position among the requests of its name, from 1
+    facts: its changes, without those that look like bookkeeping. They only decide what is tried first
+    """
+
+    recorded: Recorded
+    action: Action
+    place: int
+    number: int
+    shape: Shape
+    facts: Sequence[Fact]
+
+    @cached_property
+    def content(self) -> object:
+        """Return what the request says, and who sends it."""
+        request = self.recorded.request
+        return request.role, request.target, request.body, tuple(request.headers)
+
+    @cached_property
+    def words(self) -> set[str]:
+        request = self.recorded.request
+        return {*request.parts, *_WORD.findall(" ".join([*request.query.values(), *request.fields.values()]))}
+
+    @cached_property
+    def tables(self) -> set[str]:
+        return {it.table.rpartition(".")[2] for it in self.facts}
+
+    @cached_property
+    def uses(self) -> set[str]:
+        """Return words among which are the tables that the request reads or writes."""
+        return {*self.tables, *_WORD.findall(" ".join(self.recorded.statements))}
+
+    @cached_property
+    def rows(self) -> dict[str, set[tuple[str, str]]]:
+        """Return the tables and keys of the changed rows, by the kind of change."""
+        kinds = ("insert", "update", "delete")
+        return {kind: {(it.table, it.change.key) for it in self.facts if it.kind == kind} for kind in kinds}
+
+    def mentions(self, rows: set[tuple[str, str]]) -> bool:
+        return any(key and key in self.words for _, key in rows)
+
+
+Pair = tuple[Example, Example]
+
+
+def rank(pair: Pair) -> tuple[int, ...]:
+    """Return a key that is higher if two requests, in their recorded order, are likelier to have a race."""
+    a, b = pair
+    is_parent = a.mentions(b.rows["delete"])
+    # An edit cannot run before its row is made, but a parent can be deleted before it has a child.
+    is_dependent = not is_parent and bool(a.rows["insert"] & (b.rows["update"] | b.rows["delete"]))
+    return (
+        a.content != b.content,
+        not (is_dependent and b.mentions(a.rows["insert"])),
+        # Such a request is refused as soon as another one has changed its row.
+        not b.recorded.request.header("if-match"),
+        bool(a.rows["update"] & b.rows["update"]),
+        bool(a.rows["update"] & b.rows["delete"]) or is_parent,
+        a.action.name == b.action.name,
+        bool(a.tables & b.uses) + bool(b.tables & a.uses or not b.recorded.changes),
+        a.place - b.place,
+    )
+
+
+def locate(race: Case, pairs: Sequence[Pair], examples: Sequence[Example], bench: Bench) -> Case:
+    """Return the race from the state in which two requests do most of their recorded work. Raises LeftOut."""
+    found: list[tuple[int, Case]] = []
+    for a, b in pairs:
+        actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
+        for start, guests in _starts(a, b, examples):
+            runs = [(it, probe(bench, it.action, start)) for it in guests]
+            case = replace(race, actions=actions, start=start)
+            if all(run.works or (run.changes and run.reply.status == it.recorded.status) for it, run in runs):
+                if not (missing := sum(len(it.shape - run.shape) for it, run in runs)):
+                    return case
+                found.append((missing, case))
+            elif start is a.recorded.before and b.shape:
+                # A request that works only after the other one may still see half of its work.
+                run = probe(bench, b.action, probe(bench, a.action, start).end)
+                if run.reply.answer is Answer.SUCCESS and run.shape & b.shape:
+                    found.append((len(a.shape) + len(b.shape), case))
+    if not found:
+        raise LeftOut("the recording has no state in which both work", Effect.NONE)
+    return min(found, key=lambda it: it[0])[1]
+
+
+def _starts(a: Example, b: Example, examples: Sequence[Example]) -> Iterator[tuple[Snapshot, list[Example]]]:
+    """Yield states, each with the requests that were not recorded in it."""
+    if a.recorded.changes:
+        yield a.recorded.before, [b]
+    # The second request may need what came between the two, such as a login, while the first works only once.
+    between = [it for it in examples if a.place < it.place < b.place and it.recorded.changes]
+    rows = {(it.table, it.key) for it in a.recorded.changes}
+    is_needed = any(
+        a.tables & it.uses or any((change.table, change.key) in rows for change in it.recorded.changes)
+        for it in between
+    )
+    if rows and between and not is_needed:
+        yield b.recorded.before.without(a.recorded.before, a.recorded.after), [a, b]
+    if b.recorded.changes:
+        yield b.recorded.before, [a]

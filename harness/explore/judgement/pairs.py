@@ -1,0 +1,131 @@
+"""Lists the races of actions, and finds the later states from which a race is tried again."""
+
+from __future__ import annotations
+
+import itertools
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from difflib import SequenceMatcher
+from functools import lru_cache, partial
+
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Reply, Rules
+from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.state import Snapshot, State
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration.result import TRIAL_VARIABLE
+
+# How often an action is repeated in search of its limit. This reaches a limit of ten.
+MOST_RUNS = 11
+# The table and the kind of each change, with the column of an update.
+Shape = frozenset[tuple[str, str, str]]
+
+
+def shape_of(changes: State, rules: Rules) -> Shape:
+    """Return the kinds of these changes. Renewed times are left out, since two runs may fall into one second."""
+    return frozenset(
+        (it.table, it.kind, column)
+        for it in Comparison(rules, ()).view(changes)
+        if it.kind != "touch"
+        for column in ([path.split(".")[0] for path, _ in it.values] if it.kind == "update" else [""])
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class Probe:
+    """What one run of an action did, and the state that it left."""
+
+    reply: Reply
+    changes: State
+    shape: Shape
+    end: Snapshot
+
+    @property
+    def works(self) -> bool:
+        return self.reply.answer is Answer.SUCCESS and bool(self.shape)
+
+
+def probe(bench: Bench, action: Action, start: Snapshot | None) -> Probe:
+    run = bench.run([action], start, lambda _: False)
+    return Probe(run.replies[0], run.state, shape_of(run.state, bench.rules), bench.stores.snapshot())
+
+
+class Repeats:
+    """The races that start after an action has run once or more often."""
+
+    def __init__(self, action: Action, start: Snapshot | None = None) -> None:
+        self._action, self._start = action, start
+        self.run = lru_cache(MOST_RUNS)(self._run)
+
+    def _run(self, bench: Bench, number: int) -> Probe:
+        """Return the run with this number, from 1, in a series of runs."""
+        return probe(bench, self._action, self.run(bench, number - 1).end if number > 1 else self._start)
+
+    def variants(self, race: Case) -> Iterator[Case]:
+        """Yield a race of the action from later states."""
+        starts = {"at the limit": self._at_limit}
+        if race.actions[0] == race.actions[1]:
+            starts = {"after one run": self._after_one, **starts}
+        for when, locate in starts.items():
+            case = replace(race, variant=f"{race.variant} {when}".strip(), is_likely=False, locate=None)
+            yield replace(case, locate=partial(locate, case))
+
+    def _after_one(self, race: Case, bench: Bench) -> Case:
+        if not (self.run(bench, 1).shape and self.run(bench, 2).shape):
+            raise LeftOut("a second run changes nothing", Effect.NONE)
+        if self.run(bench, 2).reply.answer not in (Answer.SUCCESS, self.run(bench, 1).reply.answer):
+            raise LeftOut("a second run is refused", Effect.NONE)
+        return replace(race, start=self.run(bench, 1).end)
+
+    def _at_limit(self, race: Case, bench: Bench) -> Case:
+        """Start where one more run works. The run after that is refused, or does less, as with a waiting list."""
+        self._after_one(race, bench)
+        usual = self.run(bench, 2)
+        for number in range(3, MOST_RUNS + 1):
+            run = self.run(bench, number)
+            if run.reply.status != usual.reply.status or not run.shape >= usual.shape:
+                if number == 3 and race.actions[0] == race.actions[1]:
+                    raise LeftOut("the race after one run starts at the limit", Effect.NONE)
+                return replace(race, start=self.run(bench, number - 2).end)
+        raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+
+
+def of_commands(commands: Mapping[Action, str], names: Sequence[str], path: object) -> list[Case]:
+    """Return the cases of commands, which are given with their texts. Raises PlanError.
+
+    All pairs race, since joins, views and triggers hide which tables a command uses. Nothing has run yet,
+    so a command's best partner is the one with the most similar text.
+    """
+
+    def likeness(one: Action, other: Action) -> float:
+        return -1 if one == other else SequenceMatcher(None, commands[one], commands[other]).ratio()
+
+    partners, repeats = (
+        {it: max(commands, key=partial(likeness, it)) for it in commands},
+        {it: Repeats(it) for it in commands},
+    )
+    cases = [Case((it,)) for it in commands]
+    for a, b in (*((it, it) for it in commands), *itertools.permutations(commands, 2)):
+        # The user's order decides which command is A. Without names, one order stands for both.
+        if names or [*commands].index(a) <= [*commands].index(b):
+            race = Case((a, b), is_likely=a == b or partners[a] == b or partners[b] == a)
+            cases += [race, *repeats[a].variants(race)]
+    for name in names:
+        if not named(cases, [name]):
+            raise PlanError(
+                f"{name}: expected a command of {path}, or two with + between them; there are:"
+                f" {', '.join(it.name for it in commands)}. To record a command, put it after `--`"
+            )
+    return named(cases, names) if names else cases
+
+
+def named(cases: Sequence[Case], names: Sequence[str]) -> list[Case]:
+    """Return the cases with these titles, and their variants unless one trial is repeated."""
+    with_variants = not os.environ.get(TRIAL_VARIABLE)
+    return [
+        replace(it, is_likely=it.is_likely or it.title in names)
+        for it in cases
+        if it.title in names or (with_variants and it.name in names)
+    ]
