@@ -155,9 +155,16 @@ class Chooser:
             races |= {
                 it: [it] for it in (*_best_pairs(kind, kind)[:1], *itertools.combinations(_distinct(kind), 2))
             }
-        for some, others in itertools.combinations(kinds, 2):
-            if some[0].recorded.changes or others[0].recorded.changes:
-                races[some[0], others[0]] = _best_pairs(some, others)
+        others = [
+            (a, b)
+            for a, b in itertools.combinations(kinds, 2)
+            if a[0].recorded.changes or b[0].recorded.changes
+        ]
+        # Of very many pairs, only the likeliest by their first requests get a search for better examples.
+        for place, (a, b) in enumerate(
+            sorted(others, key=lambda it: rank((it[0][0], it[1][0])), reverse=True)
+        ):
+            races[a[0], b[0]] = _best_pairs(a, b) if place < MOST_RACES else [(a[0], b[0])]
         ranked = sorted(races, key=lambda it: rank(races[it][0]), reverse=True)
         firsts, best = {it: kind[0] for kind in kinds for it in kind}, dict[Example, Pair]()
         for key in reversed(ranked):
@@ -219,8 +226,6 @@ def _distinct(kind: list[Example]) -> list[Example]:
 
 def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
     """Return the likeliest pairs of different requests, from the first and the last requests of two kinds."""
-    if some is not others and len(some) == len(others) == 1:
-        return [(some[0], others[0])]
     ends = ([*it[:MOST_EXAMPLES], *it[MOST_EXAMPLES:][-MOST_EXAMPLES:]] for it in (some, others))
     pairs = dict.fromkeys((a, b) if a.place < b.place else (b, a) for a, b in itertools.product(*ends))
     # A copy is a partner only if it did something else, as when it was refused at a limit.

@@ -34,7 +34,7 @@ RACES = {
 @pytest.mark.parametrize(
     "race",
     [
-        pytest.param(it, marks=() if it in ("second user", "limit of five") else pytest.mark.long)
+        pytest.param(it, marks=() if it in ("second user", "limit of two") else pytest.mark.long)
         for it in RACES
     ],
 )
