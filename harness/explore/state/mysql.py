@@ -447,7 +447,8 @@ class Server:
         def is_locked(parts: Iterable[str]) -> bool:
             nowait = "/*!80001 nowait */ /*M!100300 nowait */" if time.monotonic() < until_s else ""
             try:
-                self._select({it: f"count(*) from {it} for update {nowait}" for it in parts})
+                # MySQL may answer count(*) without locking the rows.
+                self._select({it: f"ifnull(sum(1), 0) from {it} for update {nowait}" for it in parts})
             except self._driver.MySQLError as error:
                 if not nowait or error.args[0] not in _LOCKED:
                     raise
@@ -455,16 +456,18 @@ class Server:
                 return False
             return True
 
+        parts: list[
+            str
+        ] = []  # a writer locks its rows before the log, and so does each attempt but the first
         while True:
-            if is_locked(it.log or name for name, it in self._tables.items()):
+            if is_locked([*parts, *(it.log or name for name, it in self._tables.items())]):
                 self._refresh(suspects)
                 needed = self._needed(wanted, self._delta())
                 if lost := self._altered or needed.keys() - self._tables.keys():
                     self._disconnect()
                     raise StoreError(self._remarks.altered(self._known[min(lost)].label))
-                if is_locked(
-                    f"{name} where {self._tables[name].around(rows)}" for name, rows in needed.items()
-                ):
+                parts = [f"{name} where {self._tables[name].around(rows)}" for name, rows in needed.items()]
+                if is_locked(parts):
                     return needed
 
     def _needed(self, wanted: Delta, delta: Delta) -> dict[str, dict[_Row, int]]:

@@ -1,10 +1,13 @@
 """Reading and resetting real stores, compared with full dumps."""
 
 import random
+import threading
 import urllib.request
 from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import replace
+from types import SimpleNamespace
 
 import psycopg
 import pymysql
@@ -12,7 +15,9 @@ import pytest
 import redis
 
 import crosswind
+from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.state import StoreError, Stores, stores_of
+from crosswind.harness.explore.state.stores import expect_drivers
 from crosswind.system.servers import Stub
 from tests.systems.protocols.test_bugs_by_name import installed
 
@@ -245,6 +250,7 @@ def test_random_changes_are_read_and_any_snapshot_comes_back(app, kind, seed=1, 
                     stores.reset(snapshot)
                     assert db.dump() == origin
                     assert stores.read() == ()
+                    assert stores.verify() == []
             assert len(tables) >= 5
             assert stores.gaps == stores.notes == []
     assert app.exchanges() == []
@@ -413,3 +419,205 @@ def test_a_store_that_ran_already_is_refused(app):
         with pytest.raises(StoreError, match=r"db is an external server.*load a dump"):
             stores_of(other)
         assert stores_of(other, skip=["db"]) == []
+
+
+def run_all(db, statements):
+    for statement in statements.split(" ; ") if statements else ():
+        db.run(statement)
+
+
+TWO = "create table x (id int primary key, n int) ; insert into x values (2, 0), (1, 0)"
+MANY = (
+    "select 1000 * a.n + 100 * b.n + 10 * c.n + d.n from digits a, digits b, digits c, digits d where a.n < 2"
+)
+DIGITS = f"create table digits (n int) ; insert into digits values {','.join(f'({n})' for n in range(10))}"
+BUMP = "update x set n = n + 1 where id = 2"
+# {name: (the store, the schema, a change of the table x, whether it needs the snapshot)}
+HARD = {
+    "row order": (Pg, TWO, BUMP, False),
+    "row order without a key": (My, TWO.replace(" primary key", ""), BUMP, False),
+    "deferred key": (Pg, TWO.replace("key", "key initially deferred"), BUMP, False),
+    "another owner": (Pg, f"{TWO} ; alter table x owner to pg_monitor", BUMP, False),
+    "invalid check": (Pg, f"{TWO} ; alter table x add check (n > 0) not valid", BUMP, True),
+    "invalid domain": (
+        Pg,
+        f"create domain d int ; {TWO.replace('n int', 'n d')} ; alter domain d add check (value > 0) not valid",
+        BUMP,
+        True,
+    ),
+    "always trigger": (
+        Pg,
+        (
+            f"{TWO} ; create function f() returns trigger language plpgsql as 'begin new.n = 9; return new; end'"
+            " ; create trigger f before insert on x for each row execute function f()"
+            " ; alter table x enable always trigger f"
+        ),
+        BUMP,
+        True,
+    ),
+    "triggers off": (
+        Pg,
+        TWO,
+        f"alter table x disable trigger all; {BUMP}; alter table x enable trigger all",
+        True,
+    ),
+    "made again": (Pg, TWO, f"drop table x; {TWO.replace(' ; ', ';')}; {BUMP}", True),
+    "swapped": (
+        My,
+        TWO,
+        "create table y like x ; insert into y values (1, 5), (2, 5) ; rename table x to z, y to x ; drop table z",
+        True,
+    ),
+    "cascade by collation": (
+        My,
+        (
+            "create table y (s varchar(9) primary key) ; insert into y values ('Öl')"
+            " ; create table x (id int primary key, s varchar(9), foreign key (s) references y (s) on update cascade)"
+            " ; insert into x values (1, 'ol')"
+        ),
+        "update y set s = 'oil'",
+        False,
+    ),
+    "long row": (
+        My,
+        "create table x (id int primary key, n int, b longblob) ; insert into x values (2, 0, repeat('a', 9e6))",
+        BUMP,
+        False,
+    ),
+    "many rows": (
+        My,
+        f"{DIGITS} ; create table x (id int primary key, n int default 0) ; insert into x (id) {MANY}",
+        "update x set n = 1",
+        False,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", HARD)
+def test_a_change_is_seen_and_the_rows_come_back_in_their_order(app, name):
+    kind, schema, change, is_slower = HARD[name]
+    with closing(kind(app)) as db:
+        db.create()
+        run_all(db, schema)
+        before = db.run("select * from x")
+        with only(app, db.name) as stores:
+            for _ in range(2):
+                run_all(db, change)
+                assert "x" in {it.table for it in stores.read()}
+                stores.reset()
+                assert db.run("select * from x") == before
+            assert stores.verify() == stores.gaps == []
+            assert ["slower" in it for it in stores.notes] == ([True] if is_slower else [])
+        if "invalid" in name:
+            with pytest.raises(psycopg.IntegrityError):
+                db.run("insert into x values (3, 0)")
+
+
+def test_a_large_table_keeps_its_order_on_demand(app, db):
+    run_all(db, f"{DIGITS} ; create table x (id int, n int default 0) ; insert into x (id) {MANY}")
+    before = db.run("select * from x")
+    with only(app, db.name) as stores:
+        db.run(BUMP)
+        stores.reset()
+        assert [stores.keep_order([it]) for it in ("parent", "x", "x")] == [False, True, False]
+        stores.reset()
+        assert db.run("select * from x") == before
+
+
+def test_an_idle_reader_keeps_its_connection(app):
+    with closing(Pg(app)) as db, closing(Pg(app)) as reader:
+        db.create()
+        run_all(db, TWO)
+        with only(app, "pg") as stores:
+            run_all(reader, "begin ; select * from x")
+            db.run(BUMP)
+            stores.reset()
+            assert reader.run("select sum(n) from x") == [(0,)]
+
+
+def test_checksums_find_a_change_that_the_log_lacks(app, db):
+    logs = "select concat(table_schema, '.', table_name) from information_schema.tables"
+    logs += " where table_schema = 'crosswind' or table_name = 'crosswind_log'"
+    before = db.dump()
+    with only(app, db.name) as stores:
+        assert stores.verify() == []
+        db.run("update parent set data = 'Oslo' where id = 1")
+        for (log,) in db.run(logs):
+            db.run(f"delete from {log}")
+        stores.reset()
+        assert stores.verify() == ["parent"]
+        assert "changed unseen" in stores.gaps[0]
+        assert [it.new["data"] for it in stores.read()] == ["Oslo"]
+        stores.reset()
+        assert (db.dump(), stores.verify()) == (before, [])
+
+
+@pytest.mark.parametrize(
+    ("kind", "table"),
+    [
+        (Pg, "unlogged table x (n int)"),
+        (Pg, "table x (n int)"),
+        (My, "table x (n int)"),
+        (My, "table x (n int) engine MyISAM"),
+    ],
+)
+def test_a_background_writer_fails_no_reset_and_no_check(app, kind, table):
+    def write():
+        while not done.wait(0.002):
+            db.run("update x set n = n + 1")
+
+    with closing(kind(app)) as db:
+        db.create()
+        run_all(db, f"create {table} ; insert into x values (0)")
+        with only(app, db.name) as stores, ThreadPoolExecutor() as pool:
+            done = threading.Event()
+            writer = pool.submit(write)
+            try:
+                for _ in range(40):
+                    stores.reset()
+                    assert stores.verify() == []
+            finally:
+                done.set()
+            writer.result()
+            stores.reset()
+            assert [*db.run("select n from x")] == [(0,)]
+
+
+def test_a_stream_gets_its_owners_and_its_last_id_back(app):
+    with closing(Cache(app)) as cache:
+        cache.create()
+        db = cache.dbs[0]
+        db.xadd("s", {"a": 1}, "1-1")
+        db.xgroup_create("s", "g", 0)
+        db.xreadgroup("g", "ann", {"s": ">"})
+        with only(app, "cache") as stores:
+            for _ in range(2):
+                db.xdel("s", db.xadd("s", {"a": 2}, "2-1"))
+                stores.reset()
+            db.xclaim("s", "g", "bob", 0, ["1-1"])
+            assert [it.new["stream"]["groups"]["g"]["owners"] for it in stores.read()] == [["bob"]]
+            stores.reset()
+            assert [it["name"] for it in db.xinfo_consumers("s", "g")] == [b"ann"]
+
+
+def test_fields_of_a_hash_get_their_times_to_live_back(app):
+    with closing(Cache(app)) as cache:
+        cache.create()
+        db = cache.dbs[0]
+        db.hset("h", mapping={"a": 1, "b": 2})
+        try:
+            db.hexpire("h", 900, "a")
+        except redis.ResponseError:
+            pytest.skip("needs Redis 7.4 or Valkey 9")
+        with only(app, "cache") as stores:
+            db.hexpire("h", 60, "a", "b")
+            assert [[*it.new["expiring"]] for it in stores.read()] == [["a", "b"]]
+            stores.reset()
+            assert db.httl("h", "a")[0] > 60 and db.httl("h", "b") == [-1]
+
+
+def test_a_missing_driver_is_named_before_the_start(monkeypatch):
+    monkeypatch.setattr("crosswind.harness.explore.state.stores.lacks", lambda name: True)
+    expect_drivers(SimpleNamespace(roles={"db": crosswind.Redis()}))
+    with pytest.raises(PlanError, match=r"db: MySQL needs.*pip install"):
+        expect_drivers(SimpleNamespace(roles={"db": crosswind.MySQL()}))
