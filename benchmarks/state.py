@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import resource
 import statistics
 import time
 from collections.abc import Callable, Iterator
@@ -16,10 +17,14 @@ import crosswind
 from crosswind.harness.explore.state import Store, Stores, stores_of
 
 READS, TRIALS, LIMIT_S = 5, 10, 0.5
+# For a request that changes 10,000 rows, and for all rows of MySQL together.
+BULK, BULK_LIMIT_S, LIMIT_MB = "10,000 changed rows", 5.0, 150
 _TABLES = """
     create table orders (id int primary key, note varchar(80));
     create table items (id int primary key, owner int, foreign key (owner) references orders (id) on delete cascade);
     create table events (n int, note varchar(80));
+    create table settings (id int primary key, note varchar(80));
+    insert into settings select n, 'on' from {numbers} where n <= 200;
     insert into orders select n, concat(n, repeat('x', 27)) from {numbers};
     insert into items select n, n from {numbers};
     insert into events select n, concat(n, repeat('x', 27)) from {numbers}"""
@@ -31,6 +36,8 @@ _CASES = {
     ),
     "cascading delete": ("delete from orders where id = 7", 2),
     "table without a key": ("insert into events values (0, 'new')", 1),
+    "small table": ("update settings set note = 'x' where id = 7", 1),
+    BULK: ("update orders set note = 'x' where id <= 10000", 10_000),
 }
 Cases = dict[str, tuple[Callable[[], object], int]]
 
@@ -72,8 +79,8 @@ def trial(stores: Stores, change: Callable[[], object], count: int) -> float:
 
 def main() -> bool:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rows", type=int, default=100_000, help="in each table")
-    rows, slowest = parser.parse_args().rows, 0.0
+    parser.add_argument("--rows", type=int, default=100_000, help="in each of three tables; at least 10,000")
+    rows, has_missed = parser.parse_args().rows, False
     print(f"The median of {TRIALS} trials of {READS} reads and a reset, beside {rows:,} rows in each table:")
     with crosswind.start(
         postgres=crosswind.Postgres(), mysql=crosswind.MySQL(), redis=crosswind.Redis()
@@ -86,8 +93,15 @@ def main() -> bool:
                     for case, (change, count) in cases.items():
                         median = statistics.median(trial(stores, change, count) for _ in range(TRIALS))
                         print(f"{store.name:9}{case:21}{median:7.3f} s")
-                        slowest = max(slowest, median)
-    return slowest > LIMIT_S
+                        has_missed |= median > (BULK_LIMIT_S if case == BULK else LIMIT_S)
+                    began = time.perf_counter()
+                    assert not stores.verify()
+                    print(f"{store.name:9}{'checksums':21}{time.perf_counter() - began:7.3f} s")
+            if store.kind == "mysql":
+                megabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
+                print(f"{store.name:9}{'peak memory':21}{megabytes:7.0f} MB")
+                has_missed |= megabytes > LIMIT_MB
+    return has_missed
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import signal
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -247,7 +248,11 @@ class Stores:
 
 @contextmanager
 def _named(name: str) -> Iterator[None]:
+    """Name the store in errors, and delay the signal of the time limit, which would cut a query in half."""
+    blocked = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
     try:
         yield
     except (OSError, StoreError) as error:
         raise StoreError(f"cannot read or reset {name}: {' '.join(str(error).split())}") from None
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
