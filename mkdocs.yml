@@ -77,6 +77,7 @@ nav:
       - docs/searches.md
       - docs/rules.md
       - docs/network-faults.md
+      - docs/recordings.md
       - docs/stores.md
       - docs/confinement.md
       - docs/alternatives.md

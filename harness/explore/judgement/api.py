@@ -23,6 +23,7 @@ from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
 from crosswind.harness.explore.races.scenario import single_trial
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.running.survey import note_strangers
 from crosswind.harness.explore.search.arguments import (
     check_times,
@@ -186,7 +187,8 @@ def _search(shared: Shared, cases: Sequence[Case] | Recorder, sizes: Sequence[in
     if callable(cases):
         app, rig.keeps_cluster = rig.running(), True
         shared.progress.doing("recording")
-        cases = cases(app, rig.bench.stores, result.account)
+        with timed("recording"):
+            cases = cases(app, rig.bench.stores, result.account)
     sources = _sources(shared, [it for it in cases if len(it.actions) in sizes])
     runners = [it.runner for it in sources]
     with Jobs(runners).running(
