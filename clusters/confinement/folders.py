@@ -24,7 +24,7 @@ class Folders:
     """
 
     def __init__(self, projects: Sequence[str], others: Sequence[str], may_write: Sequence[str]) -> None:
-        self.may_write = [real(it) for it in (*may_write, scratch.own_directory())]
+        self.may_write = [*map(real, may_write), real(scratch.own_directory())]
         temporary = {real(it) for it in ("/tmp", "/var/tmp", "/dev", "/dev/shm", "/proc")}
         given = [it for it in map(real, (*projects, *others)) if it.name and os.path.isdir(it)]  # noqa: PTH112
         given = [it for it in given if not is_within(it, self.may_write)]

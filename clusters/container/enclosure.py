@@ -29,5 +29,5 @@ async def resolve(engine: Engine, holder: str, servers: list[str]) -> list[tuple
     for host, port in map(split, servers):
         code, output = await engine.execute(holder, ["python3", "-ISc", _RESOLVE, host])
         if code == 0:
-            found += [(address, port) for address in output.split()]
+            found += [(address, port) for address in output.decode().split()]
     return found

@@ -163,7 +163,7 @@ def run(flags: argparse.Namespace) -> int:
 
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        return explore_file(file, flags.names, [] if flags.record else command, repeat, options)
+        return explore_file(file, flags.names, [] if flags.record else command, repeat, options).exit_code
     finally:
         signal.signal(signal.SIGTERM, before)
 

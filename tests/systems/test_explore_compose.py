@@ -89,7 +89,9 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
             f"import socket; socket.socket().connect_ex({mine.getsockname()})\n{code.read_text()}"
         )
         flags = [f"--may-reach={address}"] if consents else []
-        ended, output = explore("app.toml", "redeem+redeem", *flags, FIXED="True")
+        ended, output = explore(
+            "app.toml", "redeem", "--faults=lose-reply", "--only=COMMIT", *flags, FIXED="True"
+        )
         assert bool(select.select([mine], [], [], 0)[0]) == consents, output
     refused = {*re.findall(rf"(\w+) was refused a connection to {address}", output)}
     assert ended == 2 and refused == (set() if consents else {"api", "migrate", "worker"}), output

@@ -198,7 +198,7 @@ class SystemCluster(Members, Versions, HasPoints):
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:
         if name in self._preloads:
             folder, preload = self._preloads[name]
-            env = env | preload(inherited_environment() | env, str(folder))
+            env = env | preload({**inherited_environment(), **env}, str(folder))
         return await super()._spawn(name, argv, env | self.decryption.environment(name, env))
 
     async def preload(self, name: str, folder: Path, preload: Preload) -> None:

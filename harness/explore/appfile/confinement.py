@@ -173,6 +173,7 @@ class Confinement:
             ):
                 names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")
                 print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
+            sandbox.view.changes()  # the folders that the project has got are no change of a request
             self._note(files=[str(it) for it in changes if it not in own])
 
     def note_changes(self) -> None:

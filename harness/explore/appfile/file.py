@@ -14,6 +14,7 @@ from typing import Any
 from crosswind.clusters.container.enclosure import Enclosure
 from crosswind.clusters.user.layout import RESERVED
 from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.appfile.dump_files import database_of
 from crosswind.harness.explore.judgement.actions import Rules
 
 STORES = ("postgres", "mysql", "redis", "stub")
@@ -346,7 +347,8 @@ def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
     dump = (folder / table["dump"]).absolute() if "dump" in table else None
     if dump and not dump.is_file():
         raise PlanError(f"{key}.dump: there is no file {dump}; write one with pg_dump or mysqldump")
-    return StoreRole(**table | {"dump": dump})
+    database = table.get("database") or (database_of(dump) if dump else "")
+    return StoreRole(**table | {"dump": dump, "database": database})
 
 
 def _check(prefix: str, table: Mapping[str, object], keys: _Keys) -> None:

@@ -28,7 +28,7 @@ from crosswind.harness.explore.search.arguments import links_of
 from crosswind.harness.explore.state import Stores
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Account
-from crosswind.reports.exploration.judgement import RECORDINGS
+from crosswind.reports.exploration.judgement import RECORDINGS, Judgement
 from crosswind.reports.secrets import learn_settings
 
 # How long the stores must stay the same after a recorded request, without workers and with them. A worker
@@ -42,8 +42,8 @@ def explore_file(
     recorded: Sequence[str] | None,
     repeat: Callable[[Case], str],
     options: Mapping[str, Any],
-) -> int:
-    """Explore an app.toml, and return the exit code. Raises PlanError or ClusterError.
+) -> Judgement:
+    """Explore an app.toml, and return the result. Raises PlanError or ClusterError.
 
     names:    the names of the cases to explore, such as "pay" or "pay+refund"; by default all
     recorded: the command whose requests are recorded and explored. If it is empty, the user sends requests by hand.
@@ -77,7 +77,7 @@ def explore_file(
         for name, value in urls.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
         options["watch"] = confinement.watch
-        return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options).exit_code
+        return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options)
 
 
 def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:

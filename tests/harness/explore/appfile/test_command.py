@@ -74,7 +74,7 @@ def test_the_guide_leads_to_a_finding(tmp_path):
         said = process.communicate("\n")[0]
     assert process.returncode == 1 and "recorded POST /pay/*: provider:calls" in said, said
 
-    edit(tmp_path, "# Put your own", re.search(r"^known = .*", GUIDE, re.MULTILINE)[0] + "\n#")
+    edit(tmp_path, "# Put your own", 'known = ["acknowledged:pay:provider:calls:doubled"]\n#')
     code, said = run(first, tmp_path)
     assert code == 0 and "Known:" in said, said
 
