@@ -74,6 +74,7 @@ _INSTALL = f"""
     drop function if exists {_LOG}, {_LOG}_ddl, {_POSITION} cascade; drop table if exists {_LOG}, {_SNAPSHOT};
     create table {_LOG} (name text collate "C", spelled text collate "C", copies int,
         at timestamptz default clock_timestamp()) with (autovacuum_enabled = off);
+    alter table {_LOG} replica identity full; -- or a publication of all tables forbids DELETE
     create table {_SNAPSHOT} (name text collate "C", spelled text collate "C", copies int, position bigint);
     create function {_POSITION}(text, anyelement) returns bigint immutable {_FUNCTION} as $$ begin
         return (select min(position) from {_SNAPSHOT} where name = $1 and hashtextextended(spelled, 0)
@@ -118,10 +119,11 @@ _END_BLOCKERS = """
 # These statements switch off what may refuse or change a row that the table once held, and switch it on again.
 # They edit the catalog within the reset's transaction, so the application never sees it, and no row is validated.
 _OBSTACLES = """
-    select 'update pg_class set relchecks = 0, relhastriggers = false, relhasrules = false where oid = ' || oid,
-        format('update pg_class set relchecks = %s, relhastriggers = %L, relhasrules = %L where oid = %s',
-            relchecks, relhastriggers, relhasrules, oid)
-    from pg_class where oid = {0}::regclass
+    select format(change, 0, false, false, 'f', oid),
+        format(change, relchecks, relhastriggers, relhasrules, relreplident, oid)
+    from pg_class, concat('update pg_class set relchecks = %s, relhastriggers = %L, relhasrules = %L,',
+        ' relreplident = %L where oid = %s') change
+    where oid = {0}::regclass
     union all select format('alter %s drop constraint %I', owner, conname),
         format('alter %s add constraint %I %s', owner, conname, pg_get_constraintdef(oid))
     from pg_constraint, coalesce('domain ' || nullif(contypid, 0)::regtype, 'table ' || {0}) owner
@@ -158,7 +160,9 @@ class _Table:
     def row(self, spelled: str) -> Row:
         row = {}
         for (name, kind, _), found in zip(self.columns, _FIELD.finditer(spelled), strict=False):
-            text = re.sub(r'(?s)["\\](.)', r"\1", found[1]) if found[1] is not None else found[2] or None
+            text = found[1] if found[1] is not None else found[2] or None
+            if text and ('"' in text or "\\" in text):
+                text = re.sub(r'(?s)["\\](.)', r"\1", text)
             if kind == "bytea" and text:
                 text = readable(bytes.fromhex(text[2:]))
             row[name] = text == "t" if kind == "boolean" and text else text
@@ -226,12 +230,13 @@ class Database:
         )
 
     def delta(self) -> Delta:
-        def read() -> Delta:
-            if (commits := self._sql("select txid_current_snapshot()")) != self._commits:
-                self._delta, self._commits = self._read(), commits
-            return self._delta
+        return self._patiently(self._current, may_end=False)
 
-        return self._patiently(read, may_end=False)
+    def _current(self) -> Delta:
+        """Return the delta. It is read only if a transaction has ended since the last time."""
+        if (commits := self._sql("select txid_current_snapshot()")) != self._commits:
+            self._delta, self._commits = self._read(), commits
+        return self._delta
 
     def _read(self) -> Delta:
         """Return the delta, with the rows of the log in the order in which they were written."""
@@ -325,7 +330,7 @@ class Database:
         moved = self._sql(f"""begin; set constraints all immediate;
             lock table {",".join([*sorted(locked), _LOG])} in share row exclusive mode;
             select distinct name from {_LOG} where copies < 0""")
-        needed = by_table(minus(wanted, self._read()))
+        needed = by_table(minus(wanted, self._current()))
         if lost := self._altered or needed.keys() - self._present.keys():
             raise StoreError(self._remarks.altered(self._label(min(lost))))
         for name, rows in needed.items():

@@ -97,6 +97,7 @@ class Pg(Sql):
 
     def create(self):
         self.run("""
+            drop publication if exists p;
             drop schema if exists public, "Odd one" cascade; create schema public; create schema "Odd one";
             set timezone = 'Asia/Tokyo'; set datestyle = 'ISO, DMY'; set bytea_output = 'escape';
             create table parent (id int primary key, name text, ratio float4, data bytea, t json default '{"a":  1}',
@@ -459,6 +460,12 @@ HARD = {
         Pg,
         TWO,
         f"alter table x disable trigger all; {BUMP}; alter table x enable trigger all",
+        True,
+    ),
+    "published": (
+        Pg,
+        "create table x (n int) ; create publication p for all tables",
+        "insert into x values (1)",
         True,
     ),
     "made again": (Pg, TWO, f"drop table x; {TWO.replace(' ; ', ';')}; {BUMP}", True),
