@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Effect
@@ -51,6 +51,16 @@ class Action:
     former_names: tuple[str, ...] = ()
 
 
+class Credentials(Protocol):
+    """The tokens and cookies of recorded requests, which can be renewed."""
+
+    def expire(self) -> bool:
+        """Take the credentials for expired. Return False if new ones cannot help."""
+
+    def refresh(self, bench: Any, start: Any) -> Any:
+        """Log in again on a `Bench` if that is due, and return the snapshot `start` with the new session."""
+
+
 @dataclass(frozen=True, slots=True)
 class Case:
     """A test case: either one action to inject faults into, or two actions to race against each other.
@@ -73,6 +83,7 @@ class Case:
     is_likely: bool = True
     locate: Callable[[Any], Case] | None = None
     variant: str = ""
+    credentials: Credentials | None = None
 
     @property
     def name(self) -> str:
