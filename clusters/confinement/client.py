@@ -54,9 +54,7 @@ class Sandbox:
             )
         self.lacks: dict[str, str]
         self._directory, root, self.lacks = json.loads(line)
-        self.view = View(
-            Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name] or ["\0"]
-        )
+        self.view = View(Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name])
 
     def unprotected(self) -> list[str]:
         """Return a phrase for each thing that this machine cannot confine."""

@@ -10,12 +10,14 @@ import contextlib
 import errno
 import itertools
 import os
+import re
 import shutil
 import struct
 from pathlib import Path
 
 from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.confinement.folders import Folders, below, entries, is_within, real, walk
+from crosswind.clusters.confinement.view import View
 
 # From <linux/landlock.h>: the rights to write, remove and make, which ABI 2 and 3 have extended, and those of a file.
 _CREATE_RULESET, _ADD_RULE = 444, 445
@@ -27,6 +29,8 @@ _KEPT_FREE_BYTES = 2**28
 _OPENED = (".cache", ".config", ".local/share", ".local/state")
 _EMPTIED = (".npm", *(f".cache/{it}" for it in ("pip", "uv", "go-build", "yarn", "composer")))
 _LINKED = (".ssh", ".gnupg", ".aws")
+# Files that hold the project's own path: the scripts and editable installs of a venv, and settings.
+_WITH_PATHS = re.compile(r"/\.?bin/[^/]+$|\.(pth|egg-link)$|/__editable__[^/]*\.py$|/\.env[^/]*$")
 
 
 class Copier:
@@ -35,6 +39,7 @@ class Copier:
     def __init__(self, folders: Folders, tree: Path) -> None:
         self._folders, self._tree = folders, tree
         self._entries_left, self._bytes_left = _MOST_ENTRIES, _MOST_BYTES
+        self._view = View(tree, tree, [*map(str, folders.projects)])
         home = real("~")
         self._emptied = {home / it for it in _EMPTIED}
         self._linked = {*folders.may_write, *(home / it for it in _LINKED)}
@@ -66,6 +71,13 @@ class Copier:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
                 else:
                     shutil.copy2(path, copy)
+                    if _WITH_PATHS.search(entry.path) and entry.stat().st_size < _SMALL_BYTES:
+                        self._relocate(copy)
+
+    def _relocate(self, copy: Path) -> None:
+        text = os.fsdecode(copy.read_bytes())
+        if "\0" not in text and (moved := self._view.text(text)) != text:
+            copy.write_bytes(os.fsencode(moved))
 
     def _fits(self, entry: os.DirEntry[str]) -> bool:
         found = [entry, *itertools.islice(walk(entry.path), _SMALL_ENTRIES)]

@@ -29,7 +29,9 @@ class View:
 
     def __init__(self, tree: Path, root: Path, projects: Sequence[str]) -> None:
         self.tree, self.root, self.is_copy = tree, root, root == tree
-        self._project = re.compile(rf"(?<![\w.-])(?:{'|'.join(map(re.escape, projects))})(?![\w.-])")
+        self._project = re.compile(
+            rf"(?<![\w.-])(?:{'|'.join(map(re.escape, projects)) or '(?!)'})(?![\w.-])"
+        )
         self._versions: dict[str, _Version] = {}
 
     def path(self, path: Path) -> Path:

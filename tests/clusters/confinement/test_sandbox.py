@@ -82,10 +82,10 @@ def test_programs_change_only_the_view_and_it_lists_that(confine, tmp_path):
     for name, target in {"media": "../media", "db": mine / "data/db", "tool": mine / "bin/tool"}.items():
         (app / name).symlink_to(target)
     (app / "hard").hardlink_to(mine / "home/notes")
-    write(app, {"real": str(app / "a")})
+    write(app, {"real": str(app / "a"), "venv/bin/pip": f"echo 1 > {app}/stays"})
     before = contents(mine)
     sandbox, run = confine(may_write=[app / "out"])
-    run("echo 1 > made; echo 1 > stays; rm $(mktemp)")
+    run("echo 1 > made; sh venv/bin/pip; rm $(mktemp)")
     sandbox.view.changes()
     run("rm -r made old media/c; mkdir old; : >> kept; echo new | tee a db hard ~/notes out/report")
     run("for it in tool $(cat real); do chmod 600 $it || :; touch $it || :; echo new > $it || :; done")
