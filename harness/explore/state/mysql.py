@@ -56,7 +56,6 @@ _LOCATING = ("int", "char", "binary", "decimal", "date", "enum", "uuid")
 _NUMBERS = ("tinyint", "smallint", "mediumint", "int", "bigint", "decimal")
 _LOCKED, _LOST, _DENIED = (1205, 1213, 3572), (2006, 2013), (1044, 1142, 1227, 1419)
 _STALE = (1054, 1146, 1412)  # a column or a table has just changed
-# More changed rows than this are found faster by checksums than by their keys.
 _BATCH = 500
 _EVENTS = ("insert", "update", "delete")
 _BUCKET_ROWS, _BUCKETS_AT_ONCE = 200, 1000
@@ -319,12 +318,12 @@ class Server:
             if cascades != table.entries[1]:
                 parents.append(name)
             if count != table.entries[0]:
-                places = {it for (it,) in self._sql(f"select place from {table.log} limit {_BATCH}")}
-                if count > _BATCH or sum(map(len, places)) > _STATEMENT_BYTES:
+                if count > _BATCH and table.is_heap:  # each batch would scan the table
                     suspects.add(name)
                 else:
-                    old = [row for it in places for row in self._stored(table, table.bucket(it), it)]
-                    self._load(name, table.where(places), old, places)
+                    for places in _batches({it for (it,) in self._sql(f"select place from {table.log}")}):
+                        old = [row for it in places for row in self._stored(table, table.bucket(it), it)]
+                        self._load(name, table.where(places), old, places)
             table.entries = count, cascades
         below: set[str] = set()
         while parents and not is_reset:
@@ -413,6 +412,8 @@ class Server:
         for attempt in range(_ATTEMPTS):
             self._patiently(lambda: self._restore(wanted))
             if not (left := by_table(minus(wanted, self._delta()))):
+                for name in sorted(self._tables.keys() - self._required)[:1]:
+                    self._remarks.created(f"the table {self._tables[name].label}")
                 self._required |= self._tables.keys()
                 return
             # At first, a late write may have reached a table whose triggers were still there.

@@ -109,6 +109,16 @@ _TABLES = """
             where tgrelid = c.oid and tgname ~ '^crosswind')
     from pg_class c join pg_namespace n on n.oid = relnamespace
     where relkind in ('r', 'm', 'f') and nspname !~ '^pg_' and nspname <> 'information_schema'"""
+# The objects that a reset cannot restore, with their definitions. Lower ids belong to the server's own.
+_OBJECTS = """
+    select pg_describe_object(catalog, oid, 0), definition from (
+        select tableoid, oid, oid, nspacl::text from pg_namespace
+        union all select tableoid, oid, relnamespace, concat(relacl, relrowsecurity, pg_get_viewdef(oid),
+            pg_get_indexdef(oid)) from pg_class
+        union all select tableoid, oid, pronamespace, prosrc from pg_proc
+        union all select tableoid, oid, connamespace, pg_get_constraintdef(oid) from pg_constraint
+    ) objects(catalog, oid, schema, definition)
+    where oid >= 16384 and schema::regnamespace::text !~ '^(pg_|information_schema$)' order by oid"""
 _DATABASES = "select datname from pg_database where datallowconn and not datistemplate order by 1"
 _END_BLOCKERS = """
     select pg_terminate_backend(pid) from pg_stat_activity
@@ -197,6 +207,7 @@ class Database:
         self._altered: set[str] = set()
         self._logged: set[str] = set()  # the tables whose log is trusted
         self._checksums: dict[str, int] = {}  # of the snapshot
+        self._objects: dict[str, str] = {}
         self._sizes = Counter[str]()
         self._offset: Delta = {}  # the delta when the log was last emptied
         self._delta: Delta = {}
@@ -225,6 +236,7 @@ class Database:
             self._sizes[name], self._checksums[name] = int(size), int(checksum)
         self.tables = self._catalog()
         self._required = {*self.tables}
+        self._objects = dict(map(tuple, self._sql(_OBJECTS)))
         self._sql(
             f"create index on {_SNAPSHOT} (name, hashtextextended(spelled, 0)); analyze {_SNAPSHOT}; commit"
         )
@@ -271,6 +283,15 @@ class Database:
                 self._logged.remove(name)
                 self._remarks.slower(self._label(name), "was replaced or had its triggers switched off")
 
+    def _name_ddl(self) -> None:
+        """Name the changes of the schema since the last reset."""
+        if self._ddl and not self._altered:
+            before, self._objects = self._objects, dict(map(tuple, self._sql(_OBJECTS)))
+            for name in [it for it in self._objects if it not in before][:1]:
+                self._remarks.created(f"the {re.sub(r'[0-9]+', '#', name)}")
+            for name, _ in sorted(before.items() - self._objects.items())[:1]:
+                self._remarks.gap(f"the {name} was altered or dropped, which no reset undoes")
+
     def _catalog(self) -> dict[str, _Table]:
         tables, store = {}, self._store.name
         for name, kind, kept, root, columns, key, triggers in self._sql(_TABLES):
@@ -292,6 +313,7 @@ class Database:
             self._ddl = self._commits = None
             self._sql("begin isolation level repeatable read")
             undone = by_table(minus({}, self._read()))
+            self._name_ddl()
             queries = "".join(
                 f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows(undone[name])}
                 union all select {self.tables[name].record}::text, 1 from only {name} t) found;"""
@@ -331,6 +353,7 @@ class Database:
             lock table {",".join([*sorted(locked), _LOG])} in share row exclusive mode;
             select distinct name from {_LOG} where copies < 0""")
         needed = by_table(minus(wanted, self._current()))
+        self._name_ddl()
         if lost := self._altered or needed.keys() - self._present.keys():
             raise StoreError(self._remarks.altered(self._label(min(lost))))
         for name, rows in needed.items():

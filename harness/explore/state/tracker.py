@@ -86,6 +86,9 @@ class Remarks:
         self.gap(text)
         return text
 
+    def created(self, what: str) -> None:
+        self.note(f"an action has created {what}, which no reset removes, so later runs find it there")
+
     def slower(self, table: str, reason: str) -> None:
         self.note(f"`{table}` {reason}, so it is reset from a snapshot, which is slower")
 

@@ -307,7 +307,7 @@ def test_a_new_table_is_read_and_emptied_and_an_altered_one_is_a_gap(app, db):
         assert [(it.table, it.new) for it in stores.read()] == [("late", {"n": "1"})] * 2
         stores.reset()
         assert not db.run("select * from late")
-        assert not stores.gaps
+        assert not stores.gaps and "created the table late" in stores.notes[0]
         db.run("alter table parent add more int")
         stores.read()
         assert "`parent` was altered" in stores.gaps[0]
@@ -529,6 +529,17 @@ def test_a_large_table_keeps_its_order_on_demand(app, db):
         assert [stores.keep_order([it]) for it in ("parent", "x", "x")] == [False, True, False]
         stores.reset()
         assert db.run("select * from x") == before
+
+
+def test_a_replaced_view_is_a_gap_unless_it_is_the_same(app):
+    with closing(Pg(app)) as db:
+        db.create()
+        db.run("create view price as select 0")
+        with only(app, "pg") as stores:
+            for count in range(2):
+                db.run(f"create temp table t{count} (n int); create or replace view price as select {count}")
+                stores.reset()
+                assert (len(stores.gaps), stores.notes) == (count, [])
 
 
 def test_an_idle_reader_keeps_its_connection(app):
