@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import tempfile
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,6 +12,7 @@ from pathlib import Path
 from crosswind.clusters.machine import scratch
 
 _OF_THE_KERNEL = [Path(it) for it in ("/dev", "/proc", "/sys", "/run")]
+MOST_SEARCHED = 10_000
 
 
 class Folders:
@@ -30,6 +32,8 @@ class Folders:
         given = [it for it in given if not is_within(it, self.may_write)]
         # An app.toml may lie directly in the home folder or in /tmp, which are too large to search and to copy.
         wide = {above for it in (*temporary, real("~")) for above in (it, *it.parents)}
+        if real(projects[0]) == real("~") and not any(itertools.islice(walk(real("~")), MOST_SEARCHED, None)):
+            wide -= {real("~")} - temporary
         self.projects = outermost(it for it in map(real, projects) if it in given and it not in wide)
         self.private = {it for it in given if it not in temporary or it == real(projects[0])}
         self.linked: set[Path] = set()
@@ -85,8 +89,8 @@ def entries(folder: str | Path) -> list[os.DirEntry[str]]:
 def walk(folder: str | Path) -> Iterator[os.DirEntry[str]]:
     """Yield all that is below a folder, each folder before it is read. Links are not followed."""
     queue = [folder]
-    while queue:
-        for entry in entries(queue.pop()):
+    for each in queue:
+        for entry in entries(each):
             yield entry
             if entry.is_dir(follow_symlinks=False) and entry.name != f"crosswind-{os.getuid()}":
                 queue.append(entry.path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import re
 import shutil
@@ -12,7 +13,16 @@ from pathlib import Path
 
 from crosswind.clusters.confinement.calls import AT_FDCWD
 from crosswind.clusters.confinement.enter import libc
-from crosswind.clusters.confinement.folders import Folders, below, entries, is_within, outermost, real, walk
+from crosswind.clusters.confinement.folders import (
+    MOST_SEARCHED,
+    Folders,
+    below,
+    entries,
+    is_within,
+    outermost,
+    real,
+    walk,
+)
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.proxies.socket_watch import sockets
 
@@ -60,20 +70,20 @@ class _Overlays:
         paths = (re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), it) for it in points)
         self._above_mounts = {above for it in paths for above in Path(os.fsdecode(it)).parents}
         self._is_root = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
-        for project in () if self._is_root else self._projects:
-            self._copy_foreign(project)
+        for folder in () if self._is_root else folders.private:
+            self._copy_foreign(folder, is_whole=folder in self._projects)
 
-    def _copy_foreign(self, project: Path) -> None:
+    def _copy_foreign(self, folder: Path, *, is_whole: bool) -> None:
         """Copy the files of other owners and groups, which an ordinary user's overlay cannot copy when it must."""
-        below(self._tree, project).mkdir(parents=True, exist_ok=True)
-        for entry in walk(project):
+        for entry in itertools.islice(walk(folder), None if is_whole else MOST_SEARCHED):
             with contextlib.suppress(PermissionError, FileNotFoundError):
                 status = entry.stat(follow_symlinks=False)
-                if (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
+                is_needed = is_whole or (status.st_size < _MOST_COPIED_BYTES and os.access(entry, os.W_OK))
+                if is_needed and (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
                     copy = below(self._tree, entry.path)
                     is_folder = entry.is_dir(follow_symlinks=False)
                     (copy if is_folder else copy.parent).mkdir(parents=True, exist_ok=True)
-                    if entry.is_symlink() or entry.is_file():
+                    if (entry.is_symlink() or entry.is_file()) and not os.path.lexists(copy):
                         shutil.copy2(entry, copy, follow_symlinks=False)
 
     def cover(self, folder: Path) -> None:

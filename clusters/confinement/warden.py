@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from crosswind.clusters.confinement import copies, enter, overlay, tracer
-from crosswind.clusters.confinement.calls import AT_SYMLINK_NOFOLLOW, CHANGES, WRITES, Call
+from crosswind.clusters.confinement.calls import AT_SYMLINK_NOFOLLOW, CHANGES, RENAMED, WRITES, Call
 from crosswind.clusters.confinement.connections import Connections, Policy
 from crosswind.clusters.confinement.folders import Folders, entries, walk
 from crosswind.clusters.confinement.view import TREE, real_path
@@ -175,7 +175,8 @@ class Warden:
     def _decision(self, call: Call, policy: Policy) -> int | None:
         if places := WRITES.get(call.number):
             with contextlib.suppress(OSError), (self._directory / WRITTEN).open("ab") as log:
-                log.write(os.fsencode(real_path(str(call.file(places, follows=False)))) + b"\0")
+                for each in filter(None, (places, RENAMED.get(call.number))):
+                    log.write(os.fsencode(real_path(str(call.file(each, follows=False)))) + b"\0")
             return None
         if places := CHANGES.get(call.number):
             flags = 0 if places.flags is None else call.integer(places.flags)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from crosswind.clusters.confinement.client import Sandbox
 from crosswind.clusters.confinement.connections import Policy, indexes
-from crosswind.clusters.confinement.folders import is_within, real
+from crosswind.clusters.confinement.folders import real
 from crosswind.clusters.machine import process_tree, scratch
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.consent import Consent
@@ -168,9 +168,7 @@ class Confinement:
             changes, written = sandbox.view.changes(), sandbox.written()
             own = {it for it in changes if it in written or not written.isdisjoint(it.parents)}
             places = [*self._projects, *self._around]
-            if dropped := keep_outputs(
-                sandbox.view, {it: changes[it] for it in own if is_within(it, places)}
-            ):
+            if dropped := keep_outputs(sandbox.view, {it: changes[it] for it in own}, places):
                 names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")
                 print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
             sandbox.view.changes()  # the folders that the project has got are no change of a request

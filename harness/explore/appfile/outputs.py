@@ -5,28 +5,39 @@ from __future__ import annotations
 import os
 import re
 import shutil
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from crosswind.clusters.confinement.folders import below
+from crosswind.clusters.confinement.folders import below, is_within
 from crosswind.clusters.confinement.view import View, real_path
 
 # A database would apply such a file to its data: those of SQLite and DuckDB.
 _JOURNAL = re.compile(r"(.+)[-.](wal2?|shm|journal|mj[0-9A-F]+)")
 # The folders of LevelDB and RocksDB, PostgreSQL, MySQL and MongoDB, where any new file may be a journal.
 _OF_A_DATABASE = ("CURRENT", "PG_VERSION", "ibdata1", "WiredTiger")
+_OF_PACKAGES = {"node_modules", "site-packages", "vendor"}
 
 
-def keep_outputs(view: View, files: Mapping[Path, bool]) -> list[Path]:
+def keep_outputs(view: View, files: Mapping[Path, bool], tops: Collection[Path]) -> list[Path]:
     """Copy those files that are new, and return the others. No file of the user's is ever replaced.
 
-    files: {a file that the command has written: whether it is new}
+    files: {a file that the command has written: whether it is new}. tops: the folders that get them
     """
+    files = {
+        path: it
+        for path, it in files.items()
+        if is_within(path, tops) and {".git", "__pycache__"}.isdisjoint(path.parts)
+    }
+    # Half an update breaks what worked: the new version of a package, say, beside the old one that was deleted.
+    updated = {it.parent for it in files if not os.path.lexists(below(view.root, it))}
+    for folder in {above for it in files for above in it.parents}:
+        if folder.name in _OF_PACKAGES or os.path.lexists(below(view.root, folder / "pyvenv.cfg")):
+            updated.add(folder)
+    updated -= {above for it in tops for above in (it, *it.parents)}
     dropped = []
     for path, is_new in sorted(files.items()):
-        if {".git", "__pycache__"}.isdisjoint(path.parts) and not (
-            is_new and not _is_journal(view, path, files) and _copy(below(view.tree, path), path)
-        ):
+        is_output = is_new and updated.isdisjoint(path.parents) and not _is_journal(view, path, files)
+        if not (is_output and _copy(below(view.tree, path), path)):
             dropped.append(path)
     return dropped
 

@@ -101,11 +101,11 @@ def test_programs_change_only_the_view_and_it_lists_that(confine, tmp_path):
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, for a mount and another group")
 def test_a_mount_and_files_of_another_group_are_in_the_view(confine, tmp_path):
     write(tmp_path / "mine", {"volume/a": "mine", "app/a, b/hidden": "", "app/team/b": "mine"})
-    for name in ("team", "team/b"):
+    for name in ("team", "team/b", "../home/notes"):
         os.chown(tmp_path / "mine/app" / name, -1, 4242)
     before, mount = contents(tmp_path / "mine"), 'mount --bind "$0/volume" "$0/app/a, b" && exec "$@"'
     _, run = confine(before=["unshare", "-m", "sh", "-c", mount, str(tmp_path / "mine")])
-    assert run("echo 2 | tee -a a,*/a team/b kept new; cat a,*/a team/b") == ["2", "mine2", "mine2"]
+    assert run("echo 2 | tee -a a,*/a team/b kept new ~/notes; cat a,*/a team/b") == ["2", "mine2", "mine2"]
     assert contents(tmp_path / "mine") == before
 
 

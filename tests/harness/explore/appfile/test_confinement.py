@@ -94,11 +94,13 @@ def test_the_project_gets_only_the_new_files_of_the_recorded_command(machine, ap
     with closing(sqlite3.connect(app / "dev.db")) as database:
         database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE t (n)")
     script = """curl -sS -X POST localhost:8000; redis-cli -p 7000 incr once; redis-cli del mine
+        mv lib/old lib/new; touch env/more
         mkdir part; echo ok > part/report; mv part out; echo new > photos/a
         python -c 'import os, sqlite3; db = sqlite3.connect("dev.db"); db.execute("DROP TABLE t"); os._exit(0)'"""
     write(
         app, {"e2e": script, "setup.sh": "install e2e tool", "work.py": SELL + "open('upload', 'w').close()"}
     )
+    write(app, {"lib/old": "", "env/pyvenv.cfg": ""})
     before = {*app.iterdir()}
     output = beside_servers(
         app, "crosswind explore app.toml 'POST /' --faults=lose-reply -- ./tool", MACHINES[machine]
@@ -106,6 +108,7 @@ def test_the_project_gets_only_the_new_files_of_the_recorded_command(machine, ap
     assert "exit 0 keys mine mine once." in output and "(yours are intact): upload\n" in output, output
     assert {it.name for it in {*app.iterdir()} - before} == {"out", "reports"}
     assert (app / "out/report").read_text() == "ok\n"
+    assert not (app / "lib/new").exists() and not (app / "env/more").exists()
 
 
 @LONG
