@@ -9,16 +9,17 @@ import heapq
 import itertools
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile import lookups, partners
+from crosswind.harness.explore.appfile.credentials import CaseCredentials, Keyring
 from crosswind.harness.explore.appfile.names import names_of, routes_of
 from crosswind.harness.explore.appfile.partners import Example, Pair, rank
 from crosswind.harness.explore.appfile.recorder import Recorded, Recording, work
-from crosswind.harness.explore.appfile.replay import READS, replay
+from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import Repeats, named, probe, shape_of
@@ -41,7 +42,7 @@ class Chooser:
 
     def __init__(self, recording: Recording, rules: Rules, account: Account) -> None:
         self._recording, self._rules, self._account = recording, rules, account
-        self._routes = routes_of(recording.requests)
+        self._routes, self._keyring = routes_of(recording.requests), Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._name(), key=lambda it: it.place)
 
     def cases(self, wanted: Sequence[str] = ()) -> list[Case]:
@@ -80,10 +81,8 @@ class Chooser:
         """Yield the requests that wrote, and those that may write from another state, such as a refused booking."""
         requests = [*filter(self._is_explored, self._recording.writes)]
         requests += [it for it in self._recording.unchanged if it.statements and it.status < "500"]
-        names, facts = (
-            names_of({it: self._routes[it] for it in requests}),
-            {it: self._facts(it) for it in requests},
-        )
+        names = names_of({it: self._routes[it] for it in requests})
+        facts = {it: self._facts(it) for it in requests}
         places, numbers = {it: place for place, it in enumerate(self._recording.requests)}, Counter[str]()
         forms, former_forms, heirs = _Forms(), _Forms(), dict[str, str]()
         for it in sorted(requests, key=lambda it: not facts[it]):
@@ -95,9 +94,7 @@ class Chooser:
                 # Earlier releases knew only routes, and explored only the first request of each form.
                 old = former_forms.name(self._routes[it], facts[it])
                 former = [old] if heirs.setdefault(old, name) == name != old else []
-            action = Action(
-                name, partial(replay, it.request, it.status, self._rules.timeout_s), tuple(former)
-            )
+            action = Action(name, partial(self._keyring.replay, it), tuple(former))
             numbers[name] += 1
             yield Example(it, action, places[it], numbers[name], shape_of(it.changes, self._rules), facts[it])
 
@@ -119,7 +116,7 @@ class Chooser:
         patterns = (*self._rules.ignore, *self._rules.cache)
         return table not in self._recording.sessions and not any(re.search(it, table) for it in patterns)
 
-    def _case(self, *examples: Example, is_likely: bool = False) -> Case:
+    def _case(self, *examples: Example, is_likely: bool = False, others: Iterable[Example] = ()) -> Case:
         numbers = [str(it.number) for it in dict.fromkeys(examples)]
         variant = f"{'examples' if numbers[1:] else 'example'} {' and '.join(numbers)}"
         return Case(
@@ -128,6 +125,7 @@ class Chooser:
             frozenset(self._recording.sessions),
             is_likely=is_likely,
             variant="" if {*numbers} == {"1"} else variant,
+            credentials=CaseCredentials(self._keyring, [it.recorded for it in (*examples, *others)]),
         )
 
     def _of_kind(self, kind: list[Example]) -> Iterator[Case]:
@@ -142,8 +140,9 @@ class Chooser:
             is_likely = it is kind[0] and bool(it.facts)
             for case in (self._case(it, is_likely=is_likely), self._case(it, it, is_likely=is_likely)):
                 yield replace(case, locate=partial(_replayable, case, it))
-            if it is kind[0]:
-                yield from Repeats(it.action, it.recorded.before).variants(case)
+            for later in Repeats(it.action, it.recorded.before).variants(case) if it is kind[0] else ():
+                assert later.locate
+                yield replace(later, locate=partial(_controlled, later.locate, [it]))
 
     def _races(self, kinds: list[list[Example]], *, is_named: bool) -> Iterator[Case]:
         """Yield the races within each kind, and one for each two kinds.
@@ -178,8 +177,9 @@ class Chooser:
             )
             self._account.leave_out(PAIRS, "the least likely pairs", reason, size=rest)
         for key in kept:
-            case = self._case(*key, is_likely=key in likely)
-            yield replace(case, locate=partial(partners.locate, case, races[key], self._examples))
+            case = self._case(*key, is_likely=key in likely, others=itertools.chain(*races[key]))
+            locate = partial(partners.locate, case, races[key], self._examples)
+            yield replace(case, locate=partial(_controlled, locate, races[key][0]))
 
     def _lookups(self) -> Iterator[Case]:
         """Yield a race of two clients for each get-or-create."""
@@ -189,11 +189,14 @@ class Chooser:
             name = f"{self._routes[read]} then {it.action.name}"
             if name not in seen and lookups.is_lookup(read, it.recorded):
                 seen.add(name)
-                action = Action(
-                    name, partial(lookups.get_or_create, read, it.recorded, self._rules.timeout_s)
+                action = Action(name, partial(lookups.get_or_create, read, it.recorded, self._keyring))
+                credentials = CaseCredentials(self._keyring, [read, it.recorded])
+                case = Case(
+                    (action, action), None, frozenset(self._recording.sessions), credentials=credentials
                 )
-                case = Case((action, action), sessions=frozenset(self._recording.sessions))
-                yield replace(case, locate=partial(lookups.locate, case, it.recorded))
+                yield replace(
+                    case, locate=partial(_controlled, partial(lookups.locate, case, it.recorded), [it])
+                )
 
 
 class _Forms:
@@ -234,19 +237,30 @@ def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
     )
 
 
+def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], bench: Bench) -> Case:
+    """Locate a case. That it does not apply counts only while its requests still work in their recorded states."""
+    try:
+        return locate(bench)
+    except LeftOut:
+        for it in (it for it in examples if it.recorded.changes):
+            _expect_work(it, bench)
+        raise
+
+
 def _replayable(case: Case, example: Example, bench: Bench) -> Case:
-    """Return a case if its request still does what it did in the recording. Raises LeftOut."""
-    run, recorded = probe(bench, example.action, case.start), example.recorded
+    _expect_work(example, bench)
+    return case
+
+
+def _expect_work(example: Example, bench: Bench) -> None:
+    """Raise LeftOut unless a request still does what it did in the recording."""
+    run, recorded = probe(bench, example.action, example.recorded.before), example.recorded
     if run.reply.answer is Answer.NONE:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
-        raise LeftOut(
-            f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}. A token may have expired;"
-            f' if the state is in the memory of a role, set restart = ["{recorded.request.role}"]'
-        )
+        raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
     if {it.table for it in run.changes}.isdisjoint(it.table for it in example.facts or recorded.changes):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
-    return case
 
 
 def _spellings(name: str, cases: Sequence[Case]) -> list[str]:

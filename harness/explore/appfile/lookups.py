@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from crosswind.harness.explore.appfile.credentials import Keyring
 from crosswind.harness.explore.appfile.recorder import Recorded, work
-from crosswind.harness.explore.appfile.replay import replay
 from crosswind.harness.explore.judgement.actions import Answer, Case, LeftOut, Reply
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import probe
@@ -35,13 +35,13 @@ def is_lookup(read: Recorded, write: Recorded) -> bool:
     return not keys <= nested
 
 
-def get_or_create(read: Recorded, write: Recorded, timeout_s: float, app: App) -> Reply:
+def get_or_create(read: Recorded, write: Recorded, keyring: Keyring, app: App) -> Reply:
     """Repeat the read, and the write if the read still finds nothing. To find and to create are the same success."""
-    reply = replay(read.request, read.status, timeout_s, app)
+    reply = keyring.replay(read, app)
     if reply.status == read.status and (
         read.status == "404" or _plain(reply.text) == _plain(read.text or "")
     ):
-        reply = replay(write.request, write.status, timeout_s, app)
+        reply = keyring.replay(write, app)
     return Reply(Answer.SUCCESS, write.status) if reply.answer is Answer.SUCCESS else reply
 
 

@@ -6,13 +6,14 @@ Requests are passed on one at a time, so that each change in the stores can be a
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
 from http.client import HTTPResponse
 from threading import Lock, Thread
 
 from crosswind.harness.explore.appfile.replay import READS, Request, status_of
+from crosswind.harness.explore.appfile.tokens import tokens_of
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Fact, Masks, Snapshot, State, StoreError, Stores
 from crosswind.harness.scripted import App
@@ -37,6 +38,7 @@ class Recorded:
 
     status:     the response's status, as returned by `status_of`. text: its body, or None if that is long
     statements: the queries and calls that the application made for it, without their values
+    tokens:     the values of the response that may be credentials
     """
 
     request: Request
@@ -46,6 +48,7 @@ class Recorded:
     changes: State
     statements: frozenset[str] = frozenset()
     text: str | None = None
+    tokens: Mapping[str, str] = field(default_factory=dict)
 
 
 @dataclass(repr=False)
@@ -61,6 +64,7 @@ class Recording:
     passed: dict[str, str] = field(default_factory=dict)
     unclaimed: set[str] = field(default_factory=set)
     sessions: set[str] = field(default_factory=set)
+    began_s: float = field(default_factory=time.monotonic)
 
     @property
     def writes(self) -> list[Recorded]:
@@ -185,7 +189,16 @@ class Recorder:
             if it.side == "request" and it.source != CLIENT and not it.routine
         )
         text = body.decode(errors="replace") if len(body) <= _KEPT_BYTES else None
-        recorded = Recorded(request, status_of(response), before, self._last, changes, statements, text)
+        recorded = Recorded(
+            request,
+            status_of(response),
+            before,
+            self._last,
+            changes,
+            statements,
+            text,
+            tokens_of(response, body),
+        )
         self.recording.requests.append(recorded)
         if changes:
             self._on_write(recorded)

@@ -13,6 +13,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Reply, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Snapshot, State
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import TRIAL_VARIABLE
@@ -57,11 +58,8 @@ class Repeats:
 
     def __init__(self, action: Action, start: Snapshot | None = None) -> None:
         self._action, self._start = action, start
-        self.run = lru_cache(MOST_RUNS)(self._run)
-
-    def _run(self, bench: Bench, number: int) -> Probe:
-        """Return the run with this number, from 1, in a series of runs."""
-        return probe(bench, self._action, self.run(bench, number - 1).end if number > 1 else self._start)
+        # All races of a command share the search for its limit.
+        self._runs = lru_cache(1)(self._until_limit)
 
     def variants(self, race: Case) -> Iterator[Case]:
         """Yield a race of the action from later states."""
@@ -72,24 +70,37 @@ class Repeats:
             case = replace(race, variant=f"{race.variant} {when}".strip(), is_likely=False, locate=None)
             yield replace(case, locate=partial(locate, case))
 
+    def _twice(self, bench: Bench) -> list[Probe]:
+        first = probe(bench, self._action, self._start)
+        second = probe(bench, self._action, first.end)
+        if not (first.shape and second.shape) or second.reply.answer not in (
+            Answer.SUCCESS,
+            first.reply.answer,
+        ):
+            raise LeftOut("a second run is refused, or changes nothing", Effect.NONE)
+        return [first, second]
+
+    def _until_limit(self, bench: Bench) -> list[Probe]:
+        """Return the runs before the first that is refused or does less, as with a waiting list."""
+        first, usual = runs = self._twice(bench)
+        while len(runs) < MOST_RUNS:
+            run = probe(bench, self._action, runs[-1].end)
+            if run.reply.status != usual.reply.status or not run.shape >= usual.shape:
+                if (control := probe(bench, self._action, self._start).reply).status != first.reply.status:
+                    raise LeftOut(f"it cannot be replayed: it {answered(control)}, also after a reset")
+                break
+            runs.append(run)
+        return runs
+
     def _after_one(self, race: Case, bench: Bench) -> Case:
-        if not (self.run(bench, 1).shape and self.run(bench, 2).shape):
-            raise LeftOut("a second run changes nothing", Effect.NONE)
-        if self.run(bench, 2).reply.answer not in (Answer.SUCCESS, self.run(bench, 1).reply.answer):
-            raise LeftOut("a second run is refused", Effect.NONE)
-        return replace(race, start=self.run(bench, 1).end)
+        return replace(race, start=self._twice(bench)[0].end)
 
     def _at_limit(self, race: Case, bench: Bench) -> Case:
-        """Start where one more run works. The run after that is refused, or does less, as with a waiting list."""
-        self._after_one(race, bench)
-        usual = self.run(bench, 2)
-        for number in range(3, MOST_RUNS + 1):
-            run = self.run(bench, number)
-            if run.reply.status != usual.reply.status or not run.shape >= usual.shape:
-                if number == 3 and race.actions[0] == race.actions[1]:
-                    raise LeftOut("the race after one run starts at the limit", Effect.NONE)
-                return replace(race, start=self.run(bench, number - 2).end)
-        raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+        if len(runs := self._runs(bench)) == MOST_RUNS:
+            raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+        if len(runs) == 2 and race.actions[0] == race.actions[1]:
+            raise LeftOut("the race after one run starts at the limit", Effect.NONE)
+        return replace(race, start=runs[-2].end)
 
 
 def of_commands(commands: Mapping[Action, str], names: Sequence[str], path: object) -> list[Case]:

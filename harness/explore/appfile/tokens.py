@@ -1,0 +1,46 @@
+"""Finds the values in an HTTP response that a client may send back as credentials."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterator
+from http.client import HTTPResponse
+from itertools import islice
+
+from crosswind.harness.explore.state.masks import leaves
+
+COOKIE = "cookie "
+_MOST_TOKENS, _MOST_BYTES = 200, 1_000_000
+_TOKEN = re.compile(r"(?=.*[\dA-Z]|.{16})[!-~]{8,8192}")
+_TAG = re.compile(r"<(?:input|meta)\s[^<>]*>")
+_ATTRIBUTE = re.compile(r"""\b(name|value|content)=["']([^"']*)""")
+# As in a script or a link.
+_ASSIGNMENT = re.compile(r"""\b(\w{1,40})["']? ?[:=] ?["']?([\w.~+/%=-]{8,})""")
+
+
+def tokens_of(response: HTTPResponse, body: bytes) -> dict[str, str]:
+    """Return the values by their places, which are the same in each response to one request."""
+    found = (
+        it for it in _values(response, body[:_MOST_BYTES].decode(errors="replace")) if _TOKEN.fullmatch(it[1])
+    )
+    return dict(islice(found, _MOST_TOKENS))
+
+
+def _values(response: HTTPResponse, text: str) -> Iterator[tuple[str, str]]:
+    for name, value in response.getheaders():
+        if name.lower() == "set-cookie":
+            cookie, _, content = value.partition(";")[0].partition("=")
+            yield COOKIE + cookie, content.strip('"')
+        elif name.lower() == "location":
+            yield from _ASSIGNMENT.findall(value)
+        else:
+            yield name, value.removeprefix("Bearer ")
+    if fields := [*leaves(text)]:
+        # From another state, a list has other rows in the same places.
+        yield from ((path, leaf or "") for path, leaf in fields if not re.search(r"\b\d+\.", path))
+        return
+    yield "body", text.strip().strip('"')
+    for tag in map(dict, map(_ATTRIBUTE.findall, _TAG.findall(text))):
+        yield tag.get("name", ""), html.unescape(tag.get("value") or tag.get("content", ""))
+    yield from _ASSIGNMENT.findall(text)
