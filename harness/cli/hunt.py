@@ -8,6 +8,7 @@ import os
 import shlex
 import signal
 import sys
+from collections.abc import Callable
 from concurrent.futures import Executor
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from crosswind.checkers.cli import CONSISTENCY_FLAGS, EXIT_CODES, OptionError, d
 from crosswind.checkers.transactions import MODELS
 from crosswind.checkers.words import count
 from crosswind.harness.adapters.system import misspelled
+from crosswind.harness.cli import ci
 from crosswind.harness.commands import pasteable
 from crosswind.harness.defaults import seed_of_test
 from crosswind.harness.errors import ExecutorError, known
@@ -33,6 +35,8 @@ from crosswind.harness.search.loop import drive
 from crosswind.harness.status_line import StatusLine
 from crosswind.nemesis import NEMESES
 from crosswind.reports import words
+from crosswind.reports.ci import SearchResult
+from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import HUNTS, Journal, Options, Outcome, read
 from crosswind.reports.hunt.names import is_excluded
 from crosswind.reports.hunt.summary import clock, line, text
@@ -114,17 +118,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--dask", metavar="ADDRESS", help="run on the workers of this Dask scheduler, such as tcp://host:8786"
     )
+    ci.add_arguments(parser)
 
 
 def run(flags: argparse.Namespace) -> int:
     """Return the exit code of the hunt's verdict. Raises OptionError, PlanError, RecordError, ExecutorError."""
     try:
-        return _hunt(flags)
+        with ci.publishing(flags) as publish:
+            return _hunt(flags, publish)
     except BrokenPipeError:  # the verdict is unknown or was not delivered
         return INTERRUPTED
 
 
-def _hunt(flags: argparse.Namespace) -> int:
+def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) -> int:
     if flags.jobs is not None and not 1 <= flags.jobs <= MOST_JOBS:
         raise OptionError(f"--jobs={flags.jobs}: expected a whole number from 1 to {MOST_JOBS}")
     options, earlier = _options(flags)
@@ -165,6 +171,7 @@ def _hunt(flags: argparse.Namespace) -> int:
         summary = hunt.report(complete=complete)
     hunt.check_started()
     print(f"\n{text(summary)}")
+    publish(for_ci(summary))
     if complete or (summary.findings and not hunt.interrupted):
         return EXIT_CODES[summary.conclusion[0]]
     where = [f"--dask={flags.dask}"] if flags.dask else [f"--jobs={flags.jobs}"] * bool(flags.jobs)

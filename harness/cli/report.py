@@ -1,4 +1,4 @@
-"""The command `crosswind report`: finds a run's report and opens it."""
+"""The command `crosswind report`: opens the report of a run, a hunt or an exploration."""
 
 from __future__ import annotations
 
@@ -14,10 +14,15 @@ from crosswind.reports.page.html import render, write_report
 from crosswind.reports.page.index import write_index
 from crosswind.reports.stored.record import LATEST, RUNS, RecordError, RunDirectory, skim
 
+_OF_SEARCHES = ("hunt.jsonl", "exploration.json")
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "run", nargs="?", type=Path, help=f"a run directory (default {RUNS / LATEST}, the newest)"
+        "run",
+        nargs="?",
+        type=Path,
+        help="the folder of a run, a hunt or an exploration (default: the newest)",
     )
     parser.add_argument("--all", action="store_true", help="open the list of all runs instead")
     parser.add_argument("--no-browser", action="store_true", help="only print the path")
@@ -25,23 +30,42 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(options: argparse.Namespace) -> int:
     """Print the path of the report, and open it if there is a browser. Raises RecordError."""
-    if options.run is None and not (RUNS / LATEST).exists():
-        raise RecordError(
-            f"no run in {RUNS}; start one, for example: pytest --workload=append --nemesis=partition"
-        )
-    directory = (options.run or RUNS / LATEST).resolve()
-    if options.all:
+    directory = _newest(options.run or (RUNS if options.all else RUNS.parent)) or options.run
+    if directory is None:
+        what = f"run in {RUNS}" if options.all else f"run, hunt or exploration in {RUNS.parent}"
+        raise RecordError(f"no {what}; start one, for example: pytest --workload=append --nemesis=partition")
+    directory = directory.resolve()
+    page = directory / "report.html"
+    if any((directory / it).exists() for it in _OF_SEARCHES):
+        if options.all:
+            raise RecordError("--all lists only runs; leave it out for a hunt or an exploration")
+        if not page.exists():
+            raise RecordError(f"{os.path.relpath(page)} is missing; run that search again")
+    elif options.all:
         page = write_index(directory.parent)
-    else:
-        page = directory / "report.html"
-        if not (directory / "results.json").exists():
-            page = _report_unjudged(directory)
-        elif not page.exists():
-            page = write_report(directory)
+    elif not (directory / "results.json").exists():
+        page = _report_unjudged(directory)
+    elif not page.exists():
+        page = write_report(directory)
     print(os.path.relpath(page))
     if not options.no_browser and has_browser():
         webbrowser.open(page.as_uri())
     return 0
+
+
+def _newest(folder: Path) -> Path | None:
+    """Return the newest run, hunt or exploration: the folder itself, or one up to two levels below it."""
+    for depth in ("", "*/", "*/*/"):
+        files = [it for name in ("run.json", *_OF_SEARCHES) for it in folder.glob(depth + name)]
+        # Judging a run again changes its files, so the link decides among runs.
+        files = [
+            it
+            for it in files
+            if it.parent.name == LATEST or not (depth and (it.parent.parent / LATEST).exists())
+        ]
+        if files:
+            return max(files, key=lambda it: it.stat().st_mtime).parent
+    return None
 
 
 def _report_unjudged(path: Path) -> Path:

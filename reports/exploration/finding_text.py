@@ -1,21 +1,39 @@
-"""Formats one finding for the terminal."""
+"""Groups findings by their cause, and formats them for the terminal."""
 
 from __future__ import annotations
 
-from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 
 from crosswind.checkers.words import count
-from crosswind.reports.exploration import race_text
+from crosswind.reports.exploration.excerpt import RETRY, cause_of, excerpt_of, statements_of
 from crosswind.reports.exploration.finding import Finding
 from crosswind.reports.exploration.result import Trial
-from crosswind.reports.words import shorten
+from crosswind.reports.words import shorten, without_middle
 
-_MOST_ROWS, _MOST_STEPS = 6, 24
+_MOST_ROWS, _STATEMENT_WIDTH = 6, 100
 
 
-def finding_lines(finding: Finding, trial: Trial) -> list[str]:
-    """Format a finding as lines: the wrong rows, the exchanges that led to it, and the command that reproduces it."""
-    lines = []
+def by_cause(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[list[Finding]]:
+    """Group the findings that retry one statement, or that have one pattern at the same lines."""
+    groups: dict[object, list[Finding]] = {}
+    for finding in findings:
+        remedy, statements = cause_of(trial_of(finding))
+        cause: object = id(finding)
+        if remedy == RETRY or (remedy and all(it.place for it in statements)):
+            cause = remedy, finding.is_known, *((it.target, it.text, it.place) for it in statements)
+        groups.setdefault(cause, []).append(finding)
+    return [*groups.values()]
+
+
+def entries(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
+    """Return the lines of an entry for each cause, with an empty line before each."""
+    groups = by_cause(findings, trial_of)
+    return [it for first, *others in groups for it in ("", *finding_lines(first, trial_of(first), others))]
+
+
+def finding_lines(finding: Finding, trial: Trial, others: Sequence[Finding] = ()) -> list[str]:
+    """Format a finding: its statements, its wrong rows, and how to repeat it. others: those with the same cause"""
+    lines = [*statement_lines(trial), ""]
     for row in finding.rows[:_MOST_ROWS]:
         lines += [
             row.said,
@@ -24,32 +42,36 @@ def finding_lines(finding: Finding, trial: Trial) -> list[str]:
         ]
     if finding.rows[_MOST_ROWS:]:
         lines.append(f"and {len(finding.rows) - _MOST_ROWS} more")
-    lines += ["", *(race_text.step_lines(trial) if trial.steps else _exchanges(trial)), ""]
     lines += [finding.hint] if finding.hint else []
-    if others := len(finding.trials) - 1:
-        lines.append(f"Also in {count(others, 'other trial')}.")
-    lines += [f"Name:   {finding.name}", f"Repeat: {finding.command}"]
+    lines += [f"May be harmless: {finding.guess}"] if finding.guess else []
+    if others:
+        lines += ["With the same cause:", *(f"  {it.sentence}" for it in others)]
+    if more := sum(len(it.trials) for it in (finding, *others)) - 1:
+        lines.append(f"Also in {count(more, 'other trial')}.")
+    lines += [*(f"Name:   {it.name}" for it in (finding, *others)), f"Repeat: {finding.command}"]
     return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
 
 
-def _exchanges(trial: Trial) -> list[str]:
-    """Return a line for each exchange around the fault."""
-    faults = {it.exchange: it.fault for it in trial.messages if it.fault}
-    last = {it.exchange: it for it in trial.messages}
-    # What comes again and again is a poll or a timer, and would hide the rest.
-    counts = Counter((it.source, it.label) for it in last.values())
-    shown = [
-        it
-        for it in last.values()
-        if it.exchange in faults
-        or not (it.routine or it.is_repeat or (counts[it.source, it.label] > 4 and it.source != "client"))
+def statement_lines(trial: Trial) -> list[str]:
+    """Return the statements that matter with their places, then the code at these places, and the usual remedy."""
+    excerpt = excerpt_of(trial)
+    actors = max((len(it.actor) for it in excerpt), default=0)
+    rows = [
+        f"{it.actor:{actors}}  {without_middle(it.text, _STATEMENT_WIDTH)}"
+        + (f"  -> {it.outcome}" if it.outcome not in ("", "ok") else "")
+        + (f"   <- {it.fault}" if it.fault else "")
+        for it in excerpt
     ]
-    struck = next((at for at, it in enumerate(shown) if it.exchange in faults), 0)
-    start = max(0, struck - _MOST_STEPS // 2)
-    width = max((len(it.source + it.target) + 4 for it in shown), default=0)
-    lines = [
-        f"    {f'{it.source} -> {it.target}':{width}}  {it.label}"
-        + (f"   <- {faults[it.exchange]}" if it.exchange in faults else "")
-        for it in shown[start : start + _MOST_STEPS]
-    ]
-    return [*(["    ..."] if start else []), *lines, *(["    ..."] if shown[start + _MOST_STEPS :] else [])]
+    width = max(map(len, rows), default=0)
+    lines = [f"{row:{width}}   {it.where}".rstrip() for row, it in zip(rows, excerpt, strict=True)]
+    if (folded := len(statements_of(trial)) - len(excerpt)) > 0:
+        lines.append(f"({count(folded, 'other exchange')} in the report)")
+    notes = {}
+    for it in excerpt:
+        if it.place and it.place.code:
+            through = f"   ({it.remark})" if it.remark else ""
+            notes[f"{it.place.file}:{it.place.line}  {shorten(it.place.code, 140)}{through}"] = None
+        elif it.remark and not it.place:
+            notes[f"Line unknown: {it.remark}."] = None
+    remedy = cause_of(trial)[0]
+    return [*lines, *(["", *notes] if notes else []), *([remedy] if remedy else [])]

@@ -9,11 +9,15 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
 
-from crosswind.reports.exploration import judgement, race_text, text
+from markupsafe import Markup, escape
+
+from crosswind.reports.exploration import excerpt, judgement, race_text, text
 from crosswind.reports.exploration.diagram import diagram
+from crosswind.reports.exploration.for_ci import by_status
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
 from crosswind.reports.page.template import page_of
+from crosswind.reports.words import visible
 
 EXPLORATIONS = Path("reports/explorations")
 MOST_LISTED = 300
@@ -42,6 +46,9 @@ def write_report(result: Exploration, parent: Path) -> Path:
         judgement=judgement,
         race_text=race_text,
         diagram=diagram,
+        excerpt=excerpt,
+        by_status=by_status,
+        with_code=_with_code,
         badges=_BADGES,
     )
     path = directory / "report.html"
@@ -50,5 +57,11 @@ def write_report(result: Exploration, parent: Path) -> Path:
     facts = verdict | asdict(result) | {"report": path.name, "account": [*map(asdict, result.account)]}
     if isinstance(result, judgement.Judgement):
         facts["findings"] = [{"name": it.name} | asdict(it) for it in result.findings]
+        facts["to_review"] = [{"name": it.name} | asdict(it) for it in result.to_review]
     (directory / "exploration.json").write_text(json.dumps(facts, indent=1), encoding="utf-8")
     return path
+
+
+def _with_code(sentence: str) -> Markup:
+    """Show the parts of a sentence that are in backticks as code."""
+    return Markup(re.sub(r"`([^`]+)`", r"<code>\1</code>", str(escape(visible(sentence)))))

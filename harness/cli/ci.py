@@ -1,0 +1,72 @@
+"""The flags and the output for CI that `crosswind explore` and `crosswind hunt` share."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, redirect_stdout
+from pathlib import Path
+
+from crosswind.checkers.cli import OptionError
+from crosswind.harness.cli.hiding import secrets_hidden
+from crosswind.reports.ci import SearchResult, annotations, as_json, as_junit, step_summary
+
+FLAGS = ("junit_xml", "format")
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument_group("output for CI").add_argument
+    add("--junit-xml", type=Path, metavar="FILE", help="also write the findings as JUnit XML")
+    add("--format", choices=("text", "json"), help="json prints the result as JSON, and all else to stderr")
+
+
+@contextmanager
+def publishing(flags: argparse.Namespace) -> Iterator[Callable[[SearchResult], None]]:
+    """Yield a function that takes the search's result, and publish that after the block. Raises OptionError."""
+    # The file is emptied first: a bad path must not cost a search, and a crash must not leave an earlier result.
+    if flags.junit_xml and (problem := _write(flags.junit_xml, b"", "wb")):
+        raise OptionError(f"--junit-xml: {problem}; name another file")
+    results, is_on_github = list[SearchResult](), os.environ.get("GITHUB_ACTIONS") == "true"
+    with ExitStack() as stack:
+        if flags.format == "json":
+            sys.stdout.flush()
+            stack.callback(os.close, stdout := os.dup(1))
+            stack.callback(os.dup2, stdout, 1)
+            os.dup2(2, 1)  # a recorded command prints too
+            stack.enter_context(redirect_stdout(sys.stderr))
+            stack.enter_context(secrets_hidden())
+        if is_on_github:  # the runner would obey a command within the application's texts
+            print(f"::stop-commands::{(token := uuid.uuid4().hex)}", flush=True)
+            stack.callback(print, f"\n::{token}::", flush=True)
+        yield results.append
+    for result in results:
+        problems = [_write(flags.junit_xml, as_junit(result), "wb")] if flags.junit_xml else []
+        if is_on_github:
+            problems.append(_tell_github(result, 2 if flags.format == "json" else 1))
+        for problem in filter(None, problems):
+            print(f"crosswind: {problem}", file=sys.stderr)
+        if flags.format == "json":
+            print(as_json(result))
+
+
+def _tell_github(result: SearchResult, descriptor: int) -> str:
+    workspace = Path(os.environ.get("GITHUB_WORKSPACE", ".")).resolve()
+    # The secrets are hidden already. Doing that again on the escaped line could take the rest of it.
+    with open(descriptor, "w", encoding="utf-8", closefd=False) as log:
+        log.writelines(f"{it}\n" for it in annotations(result, workspace))
+    summary = os.environ.get("GITHUB_STEP_SUMMARY")
+    return _write(Path(summary), step_summary(result).encode(), "ab") if summary else ""
+
+
+def _write(path: Path, data: bytes, mode: str) -> str:
+    """Write to a file, and return the problem, or ""."""
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with path.open(mode) as file:
+            file.write(data)
+    except OSError as error:
+        return f"cannot write {path} ({error.strerror})"
+    return ""

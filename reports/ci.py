@@ -1,0 +1,133 @@
+"""The result of a search in the formats of CI: JUnit XML, JSON, and GitHub's annotations and step summary."""
+
+from __future__ import annotations
+
+import html
+import json
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import Any, Literal
+from xml.etree.ElementTree import Element, SubElement, indent, tostring
+
+from crosswind.checkers.verdict import Validity
+from crosswind.reports.exploration.statement import Frame, Statement
+from crosswind.reports.words import visible
+
+# GitHub drops a step summary of more than 1 MiB.
+_MOST_SUMMARY_BYTES = 900_000
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    """A finding. Only a new one fails the search.
+
+    cause:  the name of the first finding with the same cause, whose `text` covers all of them
+    places: the lines to change, the likeliest first
+    """
+
+    name: str
+    status: Literal["new", "review", "known"]
+    message: str
+    cause: str
+    text: Sequence[str] = ()
+    command: str = ""
+    remedy: str = ""
+    places: Sequence[Frame] = ()
+    statements: Sequence[Statement] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class SearchResult:
+    """What an exploration or a hunt tells CI. verdict: the word on the terminal, such as PASS"""
+
+    title: str
+    validity: Validity
+    verdict: str
+    headline: str
+    complete: bool
+    seed: int
+    seconds: float
+    report: str
+    findings: Sequence[Listed]
+    gaps: Sequence[str]
+
+    @property
+    def causes(self) -> list[Listed]:
+        """Return the first finding of each cause that is not known."""
+        return [it for it in self.findings if it.cause == it.name and it.status != "known"]
+
+
+def as_json(result: SearchResult) -> str:
+    def shown(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {key: shown(it) for key, it in value.items()}
+        if isinstance(value, list | tuple):
+            return [*map(shown, value)]
+        return visible(value) if isinstance(value, str) else value
+
+    return json.dumps(shown(asdict(result) | {"validity": result.validity.value}), indent=1)
+
+
+def as_junit(result: SearchResult) -> bytes:
+    """Return a test case for each finding, and one for the search, which passes only if that was complete."""
+    root, title = Element("testsuites"), visible(result.title)
+    suite = SubElement(root, "testsuite", name=title, time=f"{result.seconds:.3f}")
+
+    def add(name: str, kind: str, message: str, lines: Sequence[str]) -> None:
+        case = SubElement(suite, "testcase", classname=title, name=visible(name))
+        if kind:
+            SubElement(case, kind, message=visible(message)).text = _joined(lines)
+
+    for it in result.findings:
+        add(it.name, "failure" if it.status == "new" else "skipped", f"{it.status}: {it.message}", it.text)
+    is_undecided = result.validity in (Validity.UNKNOWN, Validity.VACUOUS)
+    kind = "error" if is_undecided else "" if result.complete else "skipped"
+    add("the search is complete", kind, result.headline, result.gaps)
+    counted = {"tests": "testcase", "failures": "*/failure", "errors": "*/error", "skipped": "*/skipped"}
+    suite.attrib |= {name: str(len(suite.findall(path))) for name, path in counted.items()}
+    indent(root)
+    return bytes(tostring(root, encoding="utf-8", xml_declaration=True))
+
+
+def annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
+    """Yield a workflow command for each cause. It names a line only if that is in the repository at `workspace`."""
+    for it in result.causes:
+        properties = {"title": it.name}
+        for place in reversed(it.places):
+            if place.is_own and (path := Path(place.file).resolve()).is_relative_to(workspace):
+                properties = {
+                    "file": str(path.relative_to(workspace)),
+                    "line": str(place.line),
+                    "title": it.name,
+                }
+        listed = ",".join(f"{name}={_escaped(visible(text), '[%:,]')}" for name, text in properties.items())
+        yield f"::{'error' if it.status == 'new' else 'warning'} {listed}::{_escaped(_joined(it.text))}"
+    if result.validity in (Validity.UNKNOWN, Validity.VACUOUS):
+        yield f"::error title=Crosswind::{_escaped(visible(result.headline))}"
+
+
+def step_summary(result: SearchResult) -> str:
+    """Return the summary as blocks of HTML, since Markdown has no meaning within these."""
+
+    def block(tag: str, *lines: str) -> str:
+        return f"<{tag}>{html.escape(_joined(lines), quote=False)}</{tag}>\n\n"
+
+    blocks = [block("h2", f"{result.verdict}: {result.title}"), block("p", result.headline)]
+    for it in result.causes:
+        title = it.name if it.status == "new" else f"To review: {it.name}"
+        blocks.append(block("h3", title) + block("pre", *it.text))
+    lists = {"Known": [it.name for it in result.findings if it.status == "known"], "Not covered": result.gaps}
+    blocks += [block("h3", title) + block("pre", *lines) for title, lines in lists.items() if lines]
+    size = 0
+    kept = [it for it in blocks if (size := size + len(it.encode())) < _MOST_SUMMARY_BYTES]
+    return "".join(kept) + (block("p", "The rest is in the report.") if kept != blocks else "")
+
+
+def _joined(lines: Sequence[str]) -> str:
+    return "\n".join(map(visible, lines))
+
+
+def _escaped(text: str, special: str = "[%\r\n]") -> str:
+    return re.sub(special, lambda it: f"%{ord(it[0]):02X}", text)
