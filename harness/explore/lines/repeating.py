@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,6 +13,8 @@ from crosswind.clusters.proxies.stacks.hooks import sitecustomize
 from crosswind.clusters.user.backends.local import SystemCluster
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.explore.lines.places import Places
+from crosswind.harness.explore.running.attempt import Plan, TrialRunner
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.excerpt import excerpt_of, statements_of
@@ -21,10 +24,11 @@ from crosswind.reports.exploration.result import Trial
 WITHIN_S = 45.0
 
 
+@timed("finding lines")
 def locate(
     trials: Sequence[Trial],
     running: Callable[[], App],
-    repeat: Callable[[Trial], Trial],
+    runner_of: Callable[[Trial], TrialRunner],
     *,
     folder: Path | None = None,
     of_test: bool = False,
@@ -32,7 +36,7 @@ def locate(
 ) -> None:
     """Set the `excerpt` of each failed trial. A statement whose line is not found says why, and nothing is raised.
 
-    running: returns the cluster on which `repeat` will run a trial. Its roles keep their hooks, so judge no more on it
+    running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
     folder:  the user's project. of_test: whether the client is the user's code, in this process
     """
     places, until_s = Places(folder or Path.cwd()), time.monotonic() + within_s
@@ -46,7 +50,7 @@ def locate(
                 if time.monotonic() > until_s:
                     break
                 hooks.prepare(running())
-                again, reason = repeat(trial), "the trial went another way when it was repeated"
+                again, reason = _repeat(trial, runner_of(trial)), "the trial went another way when it was repeated"
                 if _is_alike(trial, again):
                     excerpt = places.with_stacks(replace(again, finding=trial.finding))
                     reason = "no stack was taken"
@@ -56,6 +60,14 @@ def locate(
         trial.excerpt = [it if it.stack or it.remark else replace(it, remark=reason) for it in excerpt]
     for trial in trials:  # only all stacks together show which functions merely pass statements on
         trial.excerpt = [*map(places.with_place, trial.excerpt)]
+        with suppress(Exception):
+            runner_of(trial).close()
+
+
+def _repeat(trial: Trial, runner: TrialRunner) -> Trial:
+    made = runner.run(Plan(trial.point, trial.order, runner.number, is_brief=False))
+    messages = made.trial.messages or made.faulted or [*runner.cluster.traffic.messages]
+    return replace(made.trial, messages=messages, steps=made.trace.steps)
 
 
 def _is_alike(first: Trial, again: Trial) -> bool:
