@@ -10,11 +10,13 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.cli import OptionError, duration_s
+from crosswind.harness.cli import ci
 from crosswind.harness.commands import pasteable
 from crosswind.harness.explore.appfile.file import read
 from crosswind.harness.explore.appfile.search import explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
+from crosswind.reports.exploration.for_ci import for_ci
 
 # The flags on which a single trial depends, which a line that repeats it therefore keeps.
 _REPEATED = ("faults", "switches", "depth", "seed", "network", "decrypt")
@@ -90,6 +92,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="leave a Compose file's published ports alone; commands then use $URL",
     )
+    ci.add_arguments(parser)
     add = parser.add_argument_group("further flags").add_argument
     add(
         "--switches",
@@ -140,6 +143,7 @@ def run(flags: argparse.Namespace) -> int:
     elif flags.no_keep_ports:
         raise OptionError("--no-keep-ports is only for a Compose file; leave it out")
     own = (
+        *ci.FLAGS,
         "act",
         "file",
         "names",
@@ -163,7 +167,10 @@ def run(flags: argparse.Namespace) -> int:
 
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        return explore_file(file, flags.names, [] if flags.record else command, repeat, options).exit_code
+        with ci.publishing(flags) as publish:
+            result = explore_file(file, flags.names, [] if flags.record else command, repeat, options)
+            publish(for_ci(result))
+        return result.exit_code
     finally:
         signal.signal(signal.SIGTERM, before)
 

@@ -19,7 +19,7 @@ from crosswind.harness.arguments import Roles, SystemLike, checks_keywords
 from crosswind.harness.commands import current_test
 from crosswind.harness.defaults import SESSION, flag, seed_of_test
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.asserted import search_faults, search_races
+from crosswind.harness.explore.asserted import find_lines, search_faults, search_races
 from crosswind.harness.explore.disk.command import Command
 from crosswind.harness.explore.disk.explorer import DiskExplorer, NewSubject, subjects
 from crosswind.harness.explore.faults.points import AT_DISK, Selection, fault_names
@@ -242,6 +242,8 @@ def explore(
         closing(runner),
     ):
         search_within(limits, partial(search, result, progress, chosen), result, runner.close)
+        if not on_disk:
+            find_lines(runner, run, result)
     return _announce(result, hide(summary(result)))
 
 

@@ -9,15 +9,21 @@ from crosswind.harness.explore.faults.planner import ScenarioPlanner
 from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
+from crosswind.harness.explore.lines import locate
 from crosswind.harness.explore.races.scenario import OrderedScenario, OrderRunner
 from crosswind.harness.explore.races.source import RaceSource
 from crosswind.harness.explore.running.runner import FailsWithoutFault, Runner
+from crosswind.harness.explore.running.scenario import Scenario
 from crosswind.harness.explore.running.survey import note_strangers
 from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.loop import Search
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.scripted import App
+from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import Exploration
+
+_MOST_LOCATED, _LINES_WITHIN_S = 3, 15.0
 
 
 def search_faults(
@@ -55,6 +61,20 @@ def search_races(
         with closing(RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)) as source:
             source.begin_with(*warm_up)
             Search([source], options.seed, progress).run()
+
+
+def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
+    """Find the lines of code of the first few failures. Each of them needs a cluster of its own."""
+
+    def running() -> App:
+        if isinstance(scenario, OrderedScenario):  # warm up as the search did
+            scenario.order = "" if result.baseline.order else None
+        runner.ensure_cluster()
+        return runner.cluster.app
+
+    repeating = OrderRunner(runner, scenario) if isinstance(scenario, OrderedScenario) else runner
+    trials = [it for it, *_ in grouped_failures(result) if it in result.failures and not it.vanished]
+    locate(trials[:_MOST_LOCATED], running, lambda _: repeating, of_test=True, within_s=_LINES_WITHIN_S)
 
 
 @contextmanager

@@ -25,7 +25,7 @@ def by_cause(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) 
     return [*groups.values()]
 
 
-def entries(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
+def entry_lines(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
     """Return the lines of an entry for each cause, with an empty line before each."""
     groups = by_cause(findings, trial_of)
     return [it for first, *others in groups for it in ("", *finding_lines(first, trial_of(first), others))]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from markupsafe import Markup, escape
 
-from crosswind.reports.exploration import excerpt, judgement, race_text, text
+from crosswind.reports.exploration import coverage, excerpt, judgement, race_text, text
 from crosswind.reports.exploration.diagram import diagram
 from crosswind.reports.exploration.for_ci import by_status
 from crosswind.reports.exploration.grouping import grouped_failures
@@ -49,6 +49,7 @@ def write_report(result: Exploration, parent: Path) -> Path:
         excerpt=excerpt,
         by_status=by_status,
         with_code=_with_code,
+        times=coverage.times(result),
         badges=_BADGES,
     )
     path = directory / "report.html"

@@ -74,7 +74,7 @@ def _is_alike(first: Trial, again: Trial) -> bool:
     """Tell whether a repetition has the same failure, or else the same statements."""
     if first.finding and again.finding and {*first.finding.names} & {*again.finding.names}:
         return True
-    if not first.finding and again.error and again.where == first.where:
+    if not first.finding and again.error and (again.where, again.hit) == (first.where, first.hit):
         return True
     before, now = ([replace(it, exchange=0) for it in statements_of(trial)] for trial in (first, again))
     return before == now

@@ -44,7 +44,7 @@ def project(folder, source):
 
 
 def explored(folder):
-    line = "CROSSWIND_TRIAL='race A:2 B:9' crosswind explore app.toml create+create --format json >result.json"
+    line = "crosswind explore app.toml create+create -x --format json >result.json"
     code, output = run(line, folder)
     assert code == 1, output
     (finding,) = json.loads((folder / "result.json").read_text())["findings"]
