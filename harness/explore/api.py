@@ -209,8 +209,7 @@ def explore(
         if isinstance(run, OrderedScenario):
             search: _Search = partial(search_races, runner, run, options)
         elif on_disk:
-            disks = subjects(system, seed, network, timeout_s)
-            search = _at_disk_calls(disks, run, crash_states, watch_s, hide)
+            search = _at_disk_calls(subjects(system, seed, network, timeout_s), run, crash_states, watch_s, hide)
         else:
             search = partial(search_faults, runner, options, 1 if why_one else job_count)
     except PlanError as error:
@@ -242,8 +241,7 @@ def explore(
         closing(runner),
     ):
         search_within(limits, partial(search, result, progress, chosen), result, runner.close)
-        if not on_disk:
-            find_lines(runner, run, result)
+        find_lines(runner, run, result)
     return _announce(result, hide(summary(result)))
 
 

@@ -65,6 +65,8 @@ def search_races(
 
 def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:
     """Find the lines of code of the first few failures. Each of them needs a cluster of its own."""
+    if result.on_disk:
+        return
 
     def running() -> App:
         if isinstance(scenario, OrderedScenario):  # warm up as the search did
