@@ -209,7 +209,9 @@ def explore(
         if isinstance(run, OrderedScenario):
             search: _Search = partial(search_races, runner, run, options)
         elif on_disk:
-            search = _at_disk_calls(subjects(system, seed, network, timeout_s), run, crash_states, watch_s, hide)
+            search = _at_disk_calls(
+                subjects(system, seed, network, timeout_s), run, crash_states, watch_s, hide
+            )
         else:
             search = partial(search_faults, runner, options, 1 if why_one else job_count)
     except PlanError as error:

@@ -164,7 +164,9 @@ def retried(trial: Trial) -> Statement | None:
         # Without a finding, only a write whose own reply was hit is known to be the cause.
         if hit.fault and (trial.finding or ((hit.writes or hit.commits) and "before" not in hit.fault)):
             later = {it.text for it in excerpt[at + 1 :]}
-            done = [it for it in excerpt[at::-1] if it.writes and "before" not in it.fault and it.text in later]
+            done = [
+                it for it in excerpt[at::-1] if it.writes and "before" not in it.fault and it.text in later
+            ]
             if done and not hit.fault.endswith("-idle"):
                 return min(done, key=lambda it: _table_rank(trial, it))
     return None

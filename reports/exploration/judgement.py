@@ -15,7 +15,7 @@ from crosswind.reports.exploration import text
 from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
 from crosswind.reports.exploration.coverage import extent
 from crosswind.reports.exploration.finding import Finding
-from crosswind.reports.exploration.finding_text import finding_lines
+from crosswind.reports.exploration.finding_text import entry_lines
 from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
@@ -305,7 +305,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     lines: list[str] = []
     for group in ([it for it in result.findings if not it.is_known], result.new_to_review):
         lines += ["", "To review:"] if group and group[0].guess else []
-        lines += [line for it in group for line in ("", *finding_lines(it, result.first_trial(it)))]
+        lines += entry_lines(group, result.first_trial)
     found = [*result.findings, *result.to_review]
     sections = {
         "Not in the baseline": sorted({entry for it in result.new_findings for entry in result.lacking(it)}),

@@ -95,18 +95,23 @@ class Places:
             paths = [
                 it for it in paths if _shared(it, name) == (len(Path(name).parts) if installed else longest)
             ]
+            paths = [it for it in paths if it.is_relative_to(self._folder)] or paths
         if len(paths) != 1:
             return Frame(name, line, function, hide(code))
         shown = paths[0].relative_to(Path.cwd()) if paths[0].is_relative_to(Path.cwd()) else paths[0]
         return Frame(str(shown), line, function, hide(_line(paths[0], line))[:300], is_own=True)
 
     @cached_property
-    def _files(self) -> dict[str, list[Path]]:
-        files = defaultdict(list)
-        for folder, below, names in itertools.islice(os.walk(self._folder), _MOST_FOLDERS):
+    def _files(self) -> dict[str, set[Path]]:
+        """Return the files by name. Those of the working directory count if the app.toml lies below that."""
+        files = defaultdict(set)
+        above = os.walk(Path.cwd()) if Path.cwd() in self._folder.parents else ()
+        for folder, below, names in itertools.islice(
+            itertools.chain(os.walk(self._folder), above), _MOST_FOLDERS
+        ):
             below[:] = [it for it in below if it not in _PACKAGES and not it.startswith(".")]
             for name in names:
-                files[name].append(Path(folder, name))
+                files[name].add(Path(folder, name))
         return files
 
 

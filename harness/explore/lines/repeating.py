@@ -50,7 +50,10 @@ def locate(
                 if time.monotonic() > until_s:
                     break
                 hooks.prepare(running())
-                again, reason = _repeat(trial, runner_of(trial)), "the trial went another way when it was repeated"
+                again, reason = (
+                    _repeat(trial, runner_of(trial)),
+                    "the trial went another way when it was repeated",
+                )
                 if _is_alike(trial, again):
                     excerpt = places.with_stacks(replace(again, finding=trial.finding))
                     reason = "no stack was taken"

@@ -15,7 +15,11 @@ JDBC = "/usr/share/java/postgresql.jar"
 SERVICES = {
     "with_django.py": ("python -c 'import django'", "", "$PYTHON with_django.py"),
     "with_asyncio.py": ("true", "", "$PYTHON with_asyncio.py"),
-    "service.mjs": ("which npm", "npm i --prefix . --ignore-scripts --no-audit knex@3.1.0 pg@8.23.1", "node service.mjs"),
+    "service.mjs": (
+        "which npm",
+        "npm i --prefix . --ignore-scripts --no-audit knex@3.1.0 pg@8.23.1",
+        "node service.mjs",
+    ),
     "service.rb": ("ruby -rsequel -rpg -rwebrick -e 1", "", "ruby service.rb"),
     "service.php": ("php --ri pdo_pgsql", "", "PHP_CLI_SERVER_WORKERS=4 php -S $HOST:$PORT service.php"),
     "Service.java": (f"which javac && ls {JDBC}", "javac Service.java", f"java -cp .:{JDBC} Service"),
@@ -57,7 +61,9 @@ def assert_lines(folder, source):
     for verb, mark in (("SELECT", "CHECK"), ("INSERT", "WRITE")):
         ((number, code),) = [(at, it.strip()) for at, it in enumerate(lines, 1) if it.endswith(mark)]
         statements = [it for it in finding["statements"] if it["name"] == f"{verb} names"]
-        places = {it["actor"]: it["place"] and (it["place"]["file"], it["place"]["line"]) for it in statements}
+        places = {
+            it["actor"]: it["place"] and (it["place"]["file"], it["place"]["line"]) for it in statements
+        }
         assert places == dict.fromkeys("AB", (source, number)), output
         assert f"{source}:{number}  {code}" in output
         assert not any("hunter" in it["text"] for it in statements)
