@@ -159,6 +159,8 @@ def run(flags: argparse.Namespace) -> int:
         name: it for name, it in vars(flags).items() if name not in own and it is not None
     }
 
+    options["folder"] = file.here
+
     def repeat(case: Case) -> str:
         kept = [f"--{name}={options[name]}" for name in _REPEATED if name in options] + of_reach
         kept += [f"--baseline={flags.baseline}"] if flags.baseline else []

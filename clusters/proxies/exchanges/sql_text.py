@@ -44,6 +44,8 @@ def without_values(query: bytes, dialect: Dialect = POSTGRES) -> str:
             parts += [between, " "]
         elif found.lastgroup == "token" or (between.endswith("$") and found[0].isdecimal()):
             parts += [between, found[0]]
+        elif found[0] == "1" and parts and parts[-1].upper() == "SELECT":  # an idiom, and no value
+            parts.append(" 1")
         else:
             parts += [between, " " if found[0].startswith(("--", "#", "/*")) else "?"]
     line = " ".join(("".join(parts) + ("" if comments else text[position:])).split()).rstrip("; ")

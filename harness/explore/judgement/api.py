@@ -6,11 +6,13 @@ import re
 import statistics
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from typing import Any
 
+from crosswind.clusters.errors import ClusterError
 from crosswind.harness.adapters.system import misspelled
 from crosswind.harness.arguments import Roles, SystemLike
 from crosswind.harness.defaults import seed_of_test
@@ -22,6 +24,7 @@ from crosswind.harness.explore.judgement.actions import Case, Rules
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
+from crosswind.harness.explore.lines import locate
 from crosswind.harness.explore.races.scenario import single_trial
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.running.survey import note_strangers
@@ -68,12 +71,22 @@ def explore_cases(
     command: Callable[[Case], str],
     seed: int | None = None,
     watch: Watch = SideEffects,
+    folder: Path | None = None,
     **options: Any,
 ) -> Judgement:
     """Explore cases for the command line, and print the summary. options: the fields of `Options`"""
     chosen = Options(seed=seed_of_test() if seed is None else seed, **options)
     result = search_cases(
-        system, cases, rules, faults, chosen, title=title, command=command, watch=watch, names_flags=True
+        system,
+        cases,
+        rules,
+        faults,
+        chosen,
+        title=title,
+        command=command,
+        watch=watch,
+        folder=folder,
+        names_flags=True,
     )
     print(summary(result, names_flags=True), flush=True)
     return result
@@ -89,6 +102,7 @@ def search_cases(
     title: str,
     command: Callable[[Case], str],
     watch: Watch = SideEffects,
+    folder: Path | None = None,
     names_flags: bool = False,
 ) -> Judgement:
     """Explore the cases, write the report, and return the result. Raises PlanError and ClusterError.
@@ -97,6 +111,7 @@ def search_cases(
              cases to the coverage account
     faults:  by default all faults, except probably redundant ones. With "race" alone, only races are explored
     command: returns the shell command that explores one case again
+    folder:  the user's project, if the actions are commands or recorded requests
     names_flags: whether the summary after Ctrl-C names flags instead of arguments
     """
     trial, limits = options.trial, limits_of(options.fail_fast, options.time_limit_s, _GRACE_S)
@@ -139,16 +154,33 @@ def search_cases(
             watch,
             faults is None,
         )
+        sources, ending = list[CaseSource](), ExitStack()
+        ending.callback(_end, shared, sources, folder)
         try:
-            search_within(limits, partial(_search, shared, cases, sizes, job_count), result, rig.cluster.end)
+            with ending:
+                search = partial(_search, shared, cases, sizes, job_count, sources)
+                search_within(limits, search, result, ending.close)
         except StoreError as error:
             raise PlanError(str(error)) from None
-        finally:
-            rig.cluster.end()
-            shared.note_side_effects("a trial")
-            note_strangers(rig, result, _REMEDY)
         close_baseline(result, rules)
     return result
+
+
+def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> None:
+    """Complete the account, and only then look for the lines of the findings, which must not add to it."""
+    rig, result = shared.rig, shared.result
+    found = [*result.findings, *result.to_review] if result.finished and not rig.rules.accept else []
+    trials = [result.first_trial(it) for it in found if not it.is_known]
+    runners = {it.case.title: it.runner for it in sources}
+    try:
+        if rig.cluster.is_running:
+            with suppress(ClusterError):  # the end of the cluster reports that
+                rig.cluster.look_for_strangers(closely=False)
+        shared.note_side_effects("a trial")
+        note_strangers(rig, result, _REMEDY)
+        locate(trials, rig.running, lambda it: runners[it.case], folder=folder, of_test=not folder)
+    finally:
+        rig.cluster.end()
 
 
 def _job_count(options: Options, described: object, *, is_recorded: bool) -> int:
@@ -182,14 +214,20 @@ def _check(rules: Rules, described: object) -> None:
         raise PlanError(f"restart: there is no role {name!r}; there are: {', '.join(roles)}")
 
 
-def _search(shared: Shared, cases: Sequence[Case] | Recorder, sizes: Sequence[int], job_count: int) -> None:
+def _search(
+    shared: Shared,
+    cases: Sequence[Case] | Recorder,
+    sizes: Sequence[int],
+    job_count: int,
+    sources: list[CaseSource],
+) -> None:
     rig, result, began_s = shared.rig, shared.result, time.monotonic()
     if callable(cases):
         app, rig.keeps_cluster = rig.running(), True
         shared.progress.doing("recording")
         with timed("recording"):
             cases = cases(app, rig.bench.stores, result.account)
-    sources = _sources(shared, [it for it in cases if len(it.actions) in sizes])
+    sources += _sources(shared, [it for it in cases if len(it.actions) in sizes])
     runners = [it.runner for it in sources]
     with Jobs(runners).running(
         1 if all(it.is_race for it in sources) else job_count, result.warnings

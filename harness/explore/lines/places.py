@@ -70,7 +70,7 @@ class Places:
             )
             return replace(statement, place=own[at], remark=f"through {own[0]}" if at else "")
         if not statement.stack:
-            return statement
+            return replace(statement, remark=statement.remark or "no stack was taken")
         above = (it for it in _of_request(statement.stack) if not _STANDARD.search(it.file))
         place = next((it for it in above if not _DRIVERS.search(it.file)), None)
         if place and not statement.name.startswith("COMMIT"):

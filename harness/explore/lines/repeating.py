@@ -15,13 +15,15 @@ from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.explore.lines.places import Places
 from crosswind.harness.explore.running.attempt import Plan, TrialRunner
 from crosswind.harness.explore.running.stopwatch import timed
+from crosswind.harness.explore.search.stopping import Limits, Stopped
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.excerpt import excerpt_of, statements_of
 from crosswind.reports.exploration.result import Trial
+from crosswind.reports.exploration.statement import Statement
 
-# No repetition begins after this time.
-WITHIN_S = 45.0
+# No repetition begins after this time, and one that is under way is interrupted so much later.
+WITHIN_S, _GRACE_S = 45.0, 15.0
 
 
 @timed("finding lines")
@@ -39,32 +41,36 @@ def locate(
     running: returns the cluster of the runners. It is ended afterwards, since its roles have hooks
     folder:  the user's project. of_test: whether the client is the user's code, in this process
     """
+    if not (trials := [it for it in trials if excerpt_of(it)]):
+        return
     places, until_s = Places(folder or Path.cwd()), time.monotonic() + within_s
-    trials = [it for it in trials if excerpt_of(it)]
     hooks = _Hooks({it.source for trial in trials for it in trial.messages}, of_test=of_test)
-    for trial in trials:
-        excerpt, reason = excerpt_of(trial), f"the {within_s:g} s for finding lines were used up"
+
+    def with_stacks(trial: Trial) -> list[Statement]:
         try:
             # The first run after a restart may have more statements, which shifts the order or the fault.
             for _ in range(3):
                 if time.monotonic() > until_s:
-                    break
+                    raise Stopped
                 hooks.prepare(running())
-                again, reason = (
-                    _repeat(trial, runner_of(trial)),
-                    "the trial went another way when it was repeated",
-                )
-                if _is_alike(trial, again):
-                    excerpt = places.with_stacks(replace(again, finding=trial.finding))
-                    reason = "no stack was taken"
-                    break
+                if _is_alike(trial, again := _repeat(trial, runner_of(trial))):
+                    return places.with_stacks(replace(again, finding=trial.finding))
         except Exception as error:  # the verdict stands, whatever happens here
-            reason = f"the trial could not be repeated ({type(error).__name__})"
-        trial.excerpt = [it if it.stack or it.remark else replace(it, remark=reason) for it in excerpt]
+            return _unknown(trial, f"the trial could not be repeated ({type(error).__name__})")
+        return _unknown(trial, "the trial went another way when it was repeated")
+
+    with suppress(Stopped), Limits(False, within_s, _GRACE_S).interrupting():
+        for trial in trials:
+            trial.excerpt = with_stacks(trial)
+    late = f"the trial could not be repeated within {within_s:g} s"
     for trial in trials:  # only all stacks together show which functions merely pass statements on
-        trial.excerpt = [*map(places.with_place, trial.excerpt)]
+        trial.excerpt = [*map(places.with_place, trial.excerpt)] or _unknown(trial, late)
         with suppress(Exception):
             runner_of(trial).close()
+
+
+def _unknown(trial: Trial, reason: str) -> list[Statement]:
+    return [replace(it, remark=reason) for it in excerpt_of(trial)]
 
 
 def _repeat(trial: Trial, runner: TrialRunner) -> Trial:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.harness.explore.appfile.test_command import run
 from tests.required import lacking
+from tests.systems.compose.images import stand_in
 
 APPS = Path(__file__).parent / "apps"
 JDBC = "/usr/share/java/postgresql.jar"
@@ -91,3 +92,28 @@ def test_the_verdict_stands_without_lines(tmp_path, command, reason):
     (tmp_path / "app.toml").write_text(APP.format(command))
     finding, output = explored(tmp_path)
     assert finding["statements"] and not finding["places"] and reason in output, output
+
+
+@pytest.mark.docker(images=False)
+def test_a_container_has_the_paths_of_the_project(tmp_path):
+    (tmp_path / "api").mkdir()
+    shutil.copy(APPS / "with_asyncio.py", tmp_path / "api")
+    (tmp_path / "init.sql").write_text("CREATE TABLE names (id serial PRIMARY KEY, name text)")
+    (tmp_path / "app.toml").write_text(f'compose = "compose.yml"\n{APP.splitlines()[-1]}')
+    (tmp_path / "compose.yml").write_text(f"""
+services:
+  db:
+    image: {stand_in("postgres")}
+    environment: [POSTGRES_HOST_AUTH_METHOD=trust]
+    volumes: ["./init.sql:/docker-entrypoint-initdb.d/init.sql:ro"]
+  api:
+    image: {stand_in("python")}
+    command: python3 /srv/with_asyncio.py
+    user: "1000"
+    read_only: true
+    environment: [HOST=0.0.0.0, PORT=8000, PGHOST=db, PGUSER=postgres]
+    ports: ["8000"]
+    volumes: ["./api:/srv"]
+    depends_on: [db]
+""")
+    assert_lines(tmp_path, "api/with_asyncio.py")
