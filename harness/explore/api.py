@@ -169,15 +169,8 @@ def explore(
     except PlanError as error:
         raise error.with_traceback(None) from None
     if judge is not False:
-        if check is not None or not (judge is True or isinstance(judge, Rules)):
-            raise PlanError(
-                f"judge={judge!r:.80}: expected True or crosswind.Rules(…);"
-                " `judge` cannot be combined with `check`"
-            )
+        rules = _rules_of(judge, check, crash_states)
         cases, line = cases_of(scenario, faults), _command(str, None)
-        if crash_states is not None:
-            print(f"crash_states={crash_states!r} has no effect: `judge` injects no faults at disk calls")
-        rules = Rules() if judge is True else judge
         judged = search_cases(
             system, cases, rules, faults, options, title=cases[0].name, command=lambda _: line
         )
@@ -231,7 +224,7 @@ def explore(
         allowed_links=allowed_links,
         decrypted=decrypted,
         network=network_of(described, None),
-        late_s=_given("late_s", late_s),
+        late_s=late_s,
         switches=switches if is_race else None,
     )
     if why_one and job_count > 1:
@@ -245,6 +238,18 @@ def explore(
         search_within(limits, partial(search, result, progress, chosen), result, runner.close)
         find_lines(runner, run, result)
     return _announce(result, hide(summary(result)))
+
+
+def _rules_of(judge: object, check: object, crash_states: object) -> Rules:
+    """Return the rules that `judge` stands for. Raises PlanError."""
+    if check is not None or not (judge is True or isinstance(judge, Rules)):
+        raise PlanError(
+            f"judge={judge!r:.80}: expected True or crosswind.Rules(…);"
+            " `judge` cannot be combined with `check`"
+        )
+    if crash_states is not None:
+        print(f"crash_states={crash_states!r} has no effect: `judge` injects no faults at disk calls")
+    return judge if isinstance(judge, Rules) else Rules()
 
 
 def _given(name: str, seconds: float | None) -> float | None:
