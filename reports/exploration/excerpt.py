@@ -120,17 +120,17 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement,
     """Return the likeliest stale read: one actor's read, a write that it missed, and its own later write."""
     found = []
     writes = [(at, it) for at, it in enumerate(statements) if it.writes and trial.steps][:50]
+    commits = [(at, it.actor, it.target) for at, it in enumerate(statements) if it.commits]
+    visible_at = {
+        at: next((end for end, *whose in commits if end > at and whose == [it.actor, it.target]), at)
+        for at, it in writes
+    }
     for other_at, other in writes:
-        later = enumerate(statements[other_at:], other_at)
-        is_sql = other.protocol in _SQL
-        visible_at = next(
-            (at for at, it in later if is_sql and it.actor == other.actor and it.commits), other_at
-        )
-        for at, read in enumerate(statements[:visible_at]):
+        for at, read in enumerate(statements[: visible_at[other_at]]):
             if read.actor == other.actor or not read.reads_what(other):
                 continue
             for own_at, own in writes:
-                if own.actor == read.actor and own_at > at:
+                if own.actor == read.actor and own_at > at and visible_at[own_at] > other_at:
                     is_check = (read.outcome == "no row") == other.name.startswith("INSERT")
                     table = min(_table_rank(trial, own), _table_rank(trial, other))
                     rank = table, own.table != other.table, not is_check, max(own_at, other_at), -at
