@@ -15,7 +15,7 @@ from crosswind.reports.exploration.result import DISK, Trial
 from crosswind.reports.exploration.statement import Statement
 from crosswind.reports.secrets import hide
 
-# A trial with few statements shows all of them. Otherwise the most telling ones are chosen.
+# How many statements are shown: usually, and if the fault or the race itself needs more.
 _FEW, _MOST = 6, 8
 _SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
@@ -52,13 +52,16 @@ def statements_of(trial: Trial) -> list[Statement]:
     actors = {it.exchange: it.actor for it in trial.steps}
     faults = {it.exchange: it for it in trial.messages if it.fault}
     callers = {it.source for it in trial.messages}
-    found = []
+    found, calls, is_retry = list[Statement](), set[str](), False
     for it in {it.exchange: it for it in trial.messages if it.protocol != DISK}.values():
         is_call = it.source == CLIENT and it.target in callers
+        name, _, outcome = it.label.partition(" -> ")
+        if is_call:
+            is_retry |= name in calls and not actors and any(each.fault for each in found)
+            calls.add(name)
         is_idle = it.routine or (it.exchange not in actors if actors else it.is_repeat)
         if not (hit := faults.get(it.exchange)) and (is_call or is_idle):
             continue
-        name, _, outcome = it.label.partition(" -> ")
         if it.protocol in _SQL:
             writes, outcome = (
                 bool(_CHANGES.search(name)),
@@ -70,15 +73,18 @@ def statements_of(trial: Trial) -> list[Statement]:
         text = hide(it.statement) or f"{it.target}: {name}"
         actor = actors.get(it.exchange, it.source)
         found.append(
-            Statement(actor, name, text, outcome, fault, it.exchange, it.target, it.protocol, writes)
+            Statement(
+                actor, name, text, outcome, fault, it.exchange, it.target, it.protocol, writes, is_retry
+            )
         )
     return found
 
 
 def excerpt_of(trial: Trial) -> list[Statement]:
     """Return the statements that matter, in order. They have their lines if those were looked for."""
-    if trial.excerpt or len(statements := statements_of(trial)) <= _FEW:
-        return trial.excerpt or statements
+    if trial.excerpt:
+        return trial.excerpt
+    statements = statements_of(trial)
     ranks, seen = _ranks(trial, statements), Counter[object]()
     for it in statements:  # a loop must not crowd out the rest
         seen[kind := (it.actor, it.text, ranks.get(it))] += 1
@@ -93,6 +99,10 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
     """Return {statement: its rank}, where 0 is the most telling."""
     ranks = {it: 2 + _table_rank(trial, it) for it in statements if it.writes}
     ranks |= {it: 4 for it in statements if it.commits}
+    if len(statements) <= _FEW:
+        ranks |= {
+            it: 5 for it in statements if any(it.reads_what(other) for other in statements if other.writes)
+        }
     for at, hit in enumerate(statements):
         if hit.fault:
             before = [it for it in statements[:at] if it.writes][-1:] if not hit.writes else []

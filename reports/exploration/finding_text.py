@@ -14,26 +14,37 @@ _MOST_ROWS, _STATEMENT_WIDTH = 6, 100
 
 
 def by_cause(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[list[Finding]]:
-    """Group the findings that retry one statement, or that have one pattern at the same lines."""
-    groups: dict[object, list[Finding]] = {}
+    """Group the findings that share a cause with the first of their group."""
+    groups: list[tuple[set[object], list[Finding]]] = []
     for finding in findings:
-        remedy, statements = cause_of(trial_of(finding))
-        cause: object = id(finding)
-        if remedy == RETRY or (remedy and all(it.place for it in statements)):
-            cause = remedy, finding.is_known, *((it.target, it.text, it.place) for it in statements)
-        groups.setdefault(cause, []).append(finding)
-    return [*groups.values()]
+        causes = _causes(trial_of(finding))
+        if group := next((members for known, members in groups if known & causes), None):
+            group.append(finding)
+        else:
+            groups.append((causes, [finding]))
+    return [members for _, members in groups]
+
+
+def _causes(trial: Trial) -> set[object]:
+    """Return a retried statement and the line that sent it, or else the line of a stale read or of another pattern."""
+    remedy, statements = cause_of(trial)
+    if not remedy:
+        return set()
+    last = statements[-1]
+    if remedy == RETRY:
+        return {(last.target, last.text), *[it for it in last.stack if it.is_own][:1]}
+    return {(bool(trial.steps), last.text, last.place)} if last.place else set()
 
 
 def entry_lines(findings: Iterable[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
     """Return the lines of an entry for each cause, with an empty line before each."""
-    groups = by_cause(findings, trial_of)
-    return [it for first, *others in groups for it in ("", *finding_lines(first, trial_of(first), others))]
+    return [it for group in by_cause(findings, trial_of) for it in ("", *finding_lines(group, trial_of))]
 
 
-def finding_lines(finding: Finding, trial: Trial, others: Sequence[Finding] = ()) -> list[str]:
-    """Format a finding: its statements, its wrong rows, and how to repeat it. others: those with the same cause"""
-    lines = [*statement_lines(trial), ""]
+def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]) -> list[str]:
+    """Format findings with one cause: the first with its statements, rows and command, and the others briefly."""
+    finding, *others = group
+    lines = [*statement_lines(trial_of(finding)), ""]
     for row in finding.rows[:_MOST_ROWS]:
         lines += [
             row.said,
@@ -44,11 +55,11 @@ def finding_lines(finding: Finding, trial: Trial, others: Sequence[Finding] = ()
         lines.append(f"and {len(finding.rows) - _MOST_ROWS} more")
     lines += [finding.hint] if finding.hint else []
     lines += [f"May be harmless: {finding.guess}"] if finding.guess else []
-    if others:
-        lines += ["With the same cause:", *(f"  {it.sentence}" for it in others)]
-    if more := sum(len(it.trials) for it in (finding, *others)) - 1:
+    lines += ["With the same cause:"] if others else []
+    lines += [f"  {it.sentence}   {cause_of(trial_of(it))[1][0].place or ''}" for it in others]
+    if more := sum(len(it.trials) for it in group) - 1:
         lines.append(f"Also in {count(more, 'other trial')}.")
-    lines += [*(f"Name:   {it.name}" for it in (finding, *others)), f"Repeat: {finding.command}"]
+    lines += [*(f"Name:   {it.name}" for it in group), f"Repeat: {finding.command}"]
     return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
 
 
@@ -64,6 +75,8 @@ def statement_lines(trial: Trial) -> list[str]:
     ]
     width = max(map(len, rows), default=0)
     lines = [f"{row:{width}}   {it.where}".rstrip() for row, it in zip(rows, excerpt, strict=True)]
+    if retry := next((at for at, it in enumerate(excerpt) if it.in_retry), 0):
+        lines.insert(retry, "(the client sends its request again)")
     if (folded := len(statements_of(trial)) - len(excerpt)) > 0:
         lines.append(f"({count(folded, 'other exchange')} in the report)")
     notes = {}

@@ -38,7 +38,7 @@ def _listed(result: Judgement) -> Iterator[Listed]:
                 trial = result.first_trial(it)
                 excerpt, (remedy, blamed) = excerpt_of(trial), cause_of(trial)
                 places = [*dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place)]
-                text = finding_lines(it, trial, others if it is first else ())
+                text = finding_lines([it, *others] if it is first else [it], result.first_trial)
                 yield Listed(
                     it.name, status, it.sentence, first.name, text, it.command, remedy, places, excerpt
                 )

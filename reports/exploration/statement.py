@@ -30,7 +30,7 @@ class Statement:
 
     actor:  such as "A" in a race, and else the role that sent it
     name:   the name of its exchange, such as "UPDATE accounts"
-    fault:  the fault that hit it
+    fault:  the fault that hit it. in_retry: whether the client had sent its request again by then
     place:  the frame that a reader should look at. `remark` says why there is none
     stack:  all frames, the innermost first
     """
@@ -44,6 +44,7 @@ class Statement:
     target: str = ""
     protocol: str = ""
     writes: bool = False
+    in_retry: bool = False
     place: Frame | None = None
     remark: str = ""
     stack: tuple[Frame, ...] = ()

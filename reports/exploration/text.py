@@ -8,6 +8,7 @@ import textwrap
 
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import race_text
+from crosswind.reports.exploration.finding_text import statement_lines
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.order import AT_ONCE, REPLAYS, SLOW
 from crosswind.reports.exploration.result import (
@@ -22,6 +23,7 @@ from crosswind.reports.exploration.result import (
     Point,
     Trial,
 )
+from crosswind.reports.words import visible
 
 UNCONFIRMED = "the search ended before it was repeated"
 REPEAT = "unconfirmed; it repeats a confirmed failure"
@@ -184,6 +186,9 @@ def summary(result: Exploration) -> str:
         lines += [line(result.baseline), f"        {result.baseline.where}"]
     if result.switches is not None:
         lines += race_text.details(result)
+    for trial in (it for it in failed if any(each.place for each in it.excerpt)):
+        lines += ["", f"In the code, at {trial.name}:"]
+        lines += [f"    {visible(it)}".rstrip() for it in statement_lines(trial)]
     lines += [f"warning: {warning}" for warning in result.warnings]
     if result.gaps:
         lines += ["", "Not covered:", *(f"    {gap}" for gap in result.gaps)]
