@@ -47,6 +47,7 @@ class Service:
     kind:      one of KINDS, or "" if the file does not show the kind
     ports:     the ports on which it listens when it is ready; None if they must be found from its sockets
     is_store:  whether it is a data store, even one that Crosswind cannot read. Such a store has no `login`
+    gap:       for such a store, the gap that a call to it causes
     published: {port in the container: port on this machine}
     copies:    the files and folders that `private_copies.fill` copies into its container
     """
@@ -59,6 +60,7 @@ class Service:
     login: Login | None = None
     copies: Sequence[private_copies.Copy] = ()
     is_store: bool = False
+    gap: str = ""
 
     @property
     def once(self) -> bool:
@@ -132,9 +134,9 @@ def stack_of(
         may_forward = outside and not compose_stores.protocol_of(it)
         is_shared = service.login and (may_forward or service.count > 1 or compose_stores.is_replica(it))
         other = service.kind if is_shared else compose_stores.other_store(it) if not service.once else None
-        if other:
-            service = replace(service, kind="server", login=None)
+        if other and (is_shared or not service.login):
             gaps.append(f"{it.name} ({other}) is a store that Crosswind can neither read nor reset")
+            service = replace(service, kind="server", login=None, gap=gaps[-1])
         if other or service.login:
             service = replace(service, is_store=True)
             data |= {*_data_folders(it)}

@@ -9,7 +9,7 @@ from typing import Literal
 
 from crosswind.clusters.container.compose_settings import Settings
 
-Protocol = Literal["postgres", "mysql", "redis"]
+Protocol = Literal["postgres", "mysql", "redis", "mongodb", "s3"]
 
 
 @dataclass(frozen=True)
@@ -60,6 +60,16 @@ SIGNS: dict[Protocol, _Signs] = {
         r"/var/lib/redis|/bitnami/(redis|valkey)",
         r"(redis|valkey)-cli",
     ),
+    "mongodb": _Signs(
+        27017,
+        r"mongo(db)?(-community-server)?|percona-server-mongodb",
+        r"mongod",
+        r"MONGO_INITDB_ROOT_PASSWORD|MONGODB_ROOT_PASSWORD",
+        r"/data/db|/bitnami/mongodb",
+        r"mongosh",
+    ),
+    # PHP-FPM has the same port, and may have MinIO's login too.
+    "s3": _Signs(9000, r"minio", r"minio", r"MINIO_VOLUMES", r"/bitnami/minio", r"/minio/health|mc ready"),
 }
 # Stores that Crosswind can neither read nor reset.
 _OTHERS = re.compile(
@@ -70,7 +80,7 @@ _OTHERS = re.compile(
 )
 _REPLICA = re.compile(
     r"--(replicaof|slaveof|sentinel|cluster-enabled yes)|pg_basebackup|primary_conninfo"
-    r"|REPLICATION_MODE=(slave|replica)"
+    r"|REPLICATION_MODE=(slave|replica)|REPLICA_SET_MODE=(secondary|arbiter)|--(shardsvr|configsvr)|://\S*\{\d+\.\.\."
 )
 
 
@@ -114,7 +124,8 @@ def is_tool(service: Settings) -> bool:
 def is_replica(service: Settings) -> bool:
     """Return whether a store is a replica or a member of a group. Such a store cannot be reset alone."""
     lines = [*map(" ".join, service.commands), *map("=".join, service.of_file.items())]
-    return any(_REPLICA.search(line) for line in lines)
+    members = [name for name, it in service.users["services"].items() if "--replSet" in str(it)]
+    return any(_REPLICA.search(line) for line in lines) or (service.name in members and len(members) > 1)
 
 
 def login_of(service: Settings, protocol: Protocol) -> Login:
@@ -146,6 +157,18 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
             "MYSQL_TCP_PORT", "MYSQL_PORT_NUMBER", "MARIADB_PORT_NUMBER"
         )
         database = get("MARIADB_DATABASE", "MYSQL_DATABASE")
+    elif protocol == "mongodb":
+        password = get("MONGO_INITDB_ROOT_PASSWORD", "MONGODB_INITDB_ROOT_PASSWORD", "MONGODB_ROOT_PASSWORD")
+        user = get("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER")
+        user, database = password and (user or "root"), ""
+        port = _option(words, "--port") or get("MONGODB_PORT_NUMBER")
+    elif protocol == "s3":
+        user = get("MINIO_ROOT_USER", "MINIO_ACCESS_KEY") or ("minio" if is_bitnami else "minioadmin")
+        password = get("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY") or (
+            "miniosecret" if is_bitnami else "minioadmin"
+        )
+        address = _option(words, "--address") or get("MINIO_ADDRESS", "MINIO_API_PORT_NUMBER")
+        port, database = address.rpartition(":")[2], ""
     else:
         # Later options win, and those of a configuration file come first.
         lines = [

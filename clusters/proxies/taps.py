@@ -228,7 +228,7 @@ class Taps:
         page, size = [], 0
         for entry in islice(self._log, first, first + PAGE):
             page.append(entry)
-            size += len(entry.get("statement", "")) + len(entry.get("stack", ""))
+            size += sum(len(entry.get(it, "")) for it in ("statement", "stack", "mail"))
             if size > _PAGE_CHARACTERS:
                 break
         return page
@@ -314,6 +314,7 @@ class Taps:
                 "note": exchange.note,
                 "statement": exchange.statement,
                 "server_error": exchange.server_error,
+                "mail": exchange.mail if side == "reply" else "",
                 "stack": exchange.stack if side == "request" else "",
             }
         )

@@ -64,6 +64,7 @@ class Seen:
     statement: str = ""
     server_error: str = ""
     stack: str = field(default="", repr=False)
+    mail: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

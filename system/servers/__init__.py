@@ -8,6 +8,7 @@ from crosswind.system.servers.mysql import MySQL
 from crosswind.system.servers.postgres import UNLOCK_POSTGRES, Postgres
 from crosswind.system.servers.rabbitmq import RabbitMQ
 from crosswind.system.servers.redis import Redis
+from crosswind.system.servers.smtp import Smtp
 from crosswind.system.servers.stub import Stub
 
 __all__ = [
@@ -20,5 +21,6 @@ __all__ = [
     "Postgres",
     "RabbitMQ",
     "Redis",
+    "Smtp",
     "Stub",
 ]

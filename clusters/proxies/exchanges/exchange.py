@@ -68,6 +68,8 @@ class Exchange:
     server_error: str = ""
     # Where in its code the caller has sent the request, as JSON. It is set only while stacks are taken.
     stack: str = field(default="", repr=False)
+    # The mail that an SMTP server has accepted with its reply, as JSON. Only the judgement may read it.
+    mail: str = field(default="", repr=False)
 
     @property
     def title(self) -> str:

@@ -24,6 +24,7 @@ PARSERS = [
     "postgres:Postgres",
     "http1:Http",
     "nats:Nats",
+    "smtp:Smtp",
     "mysql:MySQL",
     "amqp:Amqp",
     "http2:Http2",

@@ -32,6 +32,8 @@ PREPARE, RECORDED, SETUP = "`prepare`", "the recorded command", "`setup` of "
 _USUAL = {
     "postgres": (5432, (".s.PGSQL.5432",)),
     "mysql": (3306, ("mysqld.sock", "mysql.sock", "mariadb.sock")),
+    "mongodb": (27017, ("mongodb-27017.sock",)),
+    "smtp": (1025, ()),
     "redis": (6379, ("redis.sock", "redis-server.sock", "valkey.sock", "valkey-server.sock")),
 }
 _SOCKET_FOLDERS = ("/tmp", "/run/postgresql", "/run/mysqld", "/var/lib/mysql", "/run/redis", "/run/valkey")
@@ -112,7 +114,8 @@ class Confinement:
 
     def _stores_at_risk(self) -> Iterator[str]:
         allowed = [*self._file.may_reach, *(server for _, server in self._links)]
-        for port, names in _USUAL.values():
+        # Mail to the developer's own catcher harms nothing.
+        for port, names in (it for kind, it in _USUAL.items() if kind != "smtp"):
             if port not in self._file.kept_ports and not Consent().covers(allowed, "127.0.0.1", port):
                 if _is_taken(port):
                     yield f"localhost:{port}"

@@ -17,8 +17,18 @@ _NAME = rb"""((?:"[^"]*")+|(?:`[^`]*`)+|\w+)"""
 _DATABASE = re.compile(rb"CREATE DATABASE (?:/\*!\d+ IF NOT EXISTS\*/ )?(?!IF )" + _NAME)
 _OWNER = re.compile(rb"ALTER .* OWNER TO " + _NAME + rb";\s*$")
 _COPY = re.compile(rb"COPY .* FROM stdin;\s*$", re.IGNORECASE)
-_FIRST = re.compile(rb"-- (?:PostgreSQL database (?:cluster )?dump\s*$|(?:MySQL|MariaDB) dump \d)")
-_LAST = re.compile(rb"-- (?:PostgreSQL database (?:cluster )?dump complete|Dump completed)")
+# In a row of `pg_dump --inserts`, a text may span lines.
+_INSERT = re.compile(rb'INSERT INTO (?:\w+|".*?")\.|\t\(')
+_CONNECT = re.compile(rb"\\c(?:onnect)? |USE ", re.IGNORECASE)
+# A whole dump has one of the last lines for each of the first.
+_FIRST = re.compile(
+    rb"-- (?:PostgreSQL database (?:cluster )?dump\s*$|(?:MySQL|MariaDB) dump \d)"
+    rb"|LOCK TABLES `.*` WRITE;\s*$|/\*!40101 SET @OLD_SQL_MODE"
+)
+_LAST = re.compile(
+    rb"-- (?:PostgreSQL database (?:cluster )?dump complete|Dump completed)"
+    rb"|UNLOCK TABLES|/\*!40101 SET SQL_MODE ?=.*@OLD_SQL_MODE"
+)
 _DEFINER = re.compile(rb"DEFINER=`[^`]*`(?:@`[^`]*`)?")
 _COLLATION = re.compile(rb"\b(utf8mb[34])_\w*?(?:0900|uca1400)_\w+")
 
@@ -35,13 +45,13 @@ def opened(path: Path) -> io.BufferedIOBase:
 
 
 def database_of(path: Path) -> str:
-    """Return the database that a dump of one database creates before its tables, as with `pg_dump -C`, or ""."""
+    """Return the one database that a dump creates and enters before its tables, as with `pg_dump -C`, or ""."""
     script = Script()
     with suppress(BadDump, *UNREADABLE), opened(path) as file:  # loading the dump reports these
         for line in script.postgres(file):
-            if not script.databases and (b"\0" in line or line.upper().startswith(b"CREATE TABLE")):
+            if not script.is_connected and (b"\0" in line or line.upper().startswith(b"CREATE TABLE")):
                 break
-    return script.databases[0] if len(script.databases) == 1 else ""
+    return script.databases[0] if len(script.databases) == 1 and script.is_connected else ""
 
 
 @dataclass
@@ -49,6 +59,7 @@ class Script:
     """What a dump's SQL has shown so far. notes: how the loaded database differs from the dumped one"""
 
     databases: list[str] = field(default_factory=list)
+    is_connected: bool = False  # whether it has entered its first database
     owners: set[str] = field(default_factory=set)
     notes: set[str] = field(default_factory=set)
 
@@ -96,20 +107,29 @@ class Script:
                 yield line
 
     def _lines(self, lines: Iterable[bytes]) -> Iterator[tuple[bytes, bool]]:
-        """Yield each line, and whether it is a row of COPY. Raises BadDump if the dump is cut off."""
-        unfinished, is_row = 0, False
+        """Yield each line, and whether it is within a row. Raises BadDump if the dump is cut off."""
+        unfinished, is_row, is_text, line = 0, False, False, b""
         for number, raw in enumerate(lines):
             line = raw if number else raw.removeprefix(BOM_UTF8)
-            yield line, is_row
+            yield line, is_row or is_text
             if is_row:
                 is_row = line.rstrip() != b"\\."
+                continue
+            if is_text or _INSERT.match(line):
+                is_text ^= line.count(b"'") % 2 == 1
                 continue
             is_row = bool(_COPY.match(line))
             unfinished += bool(_FIRST.match(line)) - bool(_LAST.match(line))
             if found := _DATABASE.match(line):
                 self.databases.append(_unquoted(found[1]))
+            elif self.databases and _CONNECT.match(line):
+                self.is_connected |= self.databases[0].encode() in line
+        if not line:
+            raise BadDump("it is empty; write it again")
         if is_row or unfinished > 0:
-            where = "within the rows of a table" if is_row else 'without its last comment, "dump complete"'
+            where = (
+                "within the rows of a table" if is_row else 'without its last lines, such as "dump complete"'
+            )
             raise BadDump(f"it is cut off, since it ends {where}; write it again")
 
 

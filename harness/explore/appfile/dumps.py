@@ -18,11 +18,11 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.harness.explore.appfile.dump_files import UNREADABLE, BadDump, Script, database_of, opened
 from crosswind.harness.explore.appfile.file import StoreRole
 from crosswind.system.interface import Address, Node
-from crosswind.system.servers import MySQL, Postgres, Redis, Stub
+from crosswind.system.servers import Minio, MongoDB, MySQL, Postgres, Redis, Smtp, Stub
 from crosswind.system.servers.programs import find_program
 
 # The developer's own servers often have the usual ports on all addresses.
-_POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _STUB_PORT = 15432, 13306, 16379, 18099
+_POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _MONGODB_PORT, _STUB_PORT = 15432, 13306, 16379, 17017, 18099
 # These errors, each followed by its statement, lose nothing: they come from --clean, or from a newer pg_dump.
 _HARMLESS = re.compile(
     r'(?:role ".*"|database ".*"|schema "public") already exists|.*parameter "transaction_timeout"'
@@ -42,6 +42,10 @@ def store(name: str, role: StoreRole, here: Path) -> object:
         return _MySQL(name, role)
     if role.store == "redis":
         return Redis(port=_REDIS_PORT)
+    if role.store == "mongodb":
+        return MongoDB(port=_MONGODB_PORT)
+    if role.store in ("s3", "smtp"):
+        return Minio() if role.store == "s3" else Smtp()
     return Stub(files=here, port=_STUB_PORT, idempotency_key=role.idempotency_key)
 
 
@@ -56,7 +60,7 @@ class _Postgres(Postgres):
         database = self._role.database or "postgres"
         with _loading(self._name) as (script, sql):
             own = self._read(self._role.dump, script, sql) if self._role.dump else ""
-            first = "postgres" if own or database in script.databases else database
+            first = "postgres" if own else database
             # An owner may have been a superuser, on whose rights its functions and views rely.
             roles = dict.fromkeys(sorted(script.owners - {"postgres"}), "superuser")
             before = ""
@@ -73,6 +77,11 @@ class _Postgres(Postgres):
                 old, new = _quoted(own), _quoted(database)
                 renaming = f"drop database if exists {new}; alter database {old} rename to {new};"
                 self._check(self._psql(at, "template1", f"{renaming} create database postgres"), script)
+            if self._role.user:  # the server asks for no password
+                self._check(
+                    self._psql(at, database, f"create role {_quoted(self._role.user)} login superuser"),
+                    script,
+                )
             if roles:
                 names = ", ".join(f"{it} ({kind})" if kind else it for it, kind in roles.items())
                 script.notes.add(f"the roles that it names were created: {names}")
@@ -119,11 +128,11 @@ class _Postgres(Postgres):
 class _MySQL(MySQL):
     def __init__(self, name: str, role: StoreRole) -> None:
         super().__init__(port=_MYSQL_PORT, database=role.database or "test")
-        self._name, self._dump = name, role.dump
+        self._name, self._role, self._dump = name, role, role.dump
 
     def prepare(self, nodes: Sequence[Node]) -> None:
-        """Load the dump."""
-        if not self._dump:
+        """Create the user, and load the dump."""
+        if not (self._dump or self._role.user):
             return
         at = next(it for it in nodes if it.role == self._name).listen["sql"]
         client = [
@@ -135,6 +144,13 @@ class _MySQL(MySQL):
         ]
         client += ["-uroot", "--password=", "--default-character-set=utf8mb4", self.database]
         remedy = "write it with mysqldump, and put a server of its kind and version on PATH"
+        if user := self._role.user:
+            password = re.sub(r"['\\]", r"\\\g<0>", self._role.password)
+            with _loading(self._name):
+                login = f"create user `{user}` identified by '{password}'; grant all on *.* to `{user}`"
+                _run(client, login, "choose another `user`")
+        if not self._dump:
+            return
         with _loading(self._name) as (script, sql), opened(self._dump) as file:
             listing = "select * from information_schema.collation_character_set_applicability"
             collations = {*_run(client, listing, remedy).stdout.split()}

@@ -17,7 +17,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.dump_files import database_of
 from crosswind.harness.explore.judgement.actions import Rules
 
-STORES = ("postgres", "mysql", "redis", "stub")
+STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "smtp", "stub")
 MOST_BYTES = 1_000_000
 LOAD_A_DUMP = (
     "Crosswind resets the stores before each trial, so it uses only those that it has started. To use your data,"
@@ -179,6 +179,8 @@ STORE_KEYS: _Keys = {
     "store": (lambda it: it in STORES, "one of " + ", ".join(f'"{it}"' for it in STORES)),
     "dump": (_is_text, 'the path of a file, such as "dump.sql"'),
     "database": (lambda it: _is_text(it) and _NAME.fullmatch(it), 'a name, such as "shop"'),
+    "user": (lambda it: _is_text(it) and _NAME.fullmatch(it) and it != "root", 'a name other than "root"'),
+    "password": (_is_text, "a text"),
     "idempotency_key": (
         _is_text,
         'the name of a header, a parameter or a field, such as "PayPal-Request-Id"',
@@ -340,10 +342,12 @@ def _store(key: str, table: dict[str, Any], folder: Path) -> StoreRole:
         raise PlanError(f"{key}.store: missing; expected {STORE_KEYS['store'][1]}")
     if table["store"] != "stub" and "idempotency_key" in table:
         raise PlanError(f"{key}.idempotency_key: only a stub takes this key; remove it")
-    if table["store"] not in ("postgres", "mysql") and table.keys() & {"dump", "database"}:
+    if table["store"] not in ("postgres", "mysql") and table.keys() & {"dump", "database", "user"}:
         raise PlanError(
-            f"{key}: only postgres and mysql take the keys `dump` and `database`; fill this store with `prepare`"
+            f"{key}: only postgres and mysql take `dump`, `database` and `user`; fill this store with `prepare`"
         )
+    if "password" in table and "user" not in table:
+        raise PlanError(f"{key}.password: it needs the key `user`")
     dump = (folder / table["dump"]).absolute() if "dump" in table else None
     if dump and not dump.is_file():
         raise PlanError(f"{key}.dump: there is no file {dump}; write one with pg_dump or mysqldump")

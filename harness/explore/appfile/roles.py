@@ -62,6 +62,10 @@ def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") ->
             of_store["PGDATABASE"] = role.database or "postgres"
         elif role.store == "mysql":
             of_store |= {"MYSQL_HOST": host, "MYSQL_TCP_PORT": port, "MYSQL_PWD": role.password}
+        elif role.store == "s3":
+            of_store |= {"AWS_ENDPOINT_URL_S3": f"http://{host}:{port}", "AWS_SESSION_TOKEN": ""}
+            of_store["AWS_ACCESS_KEY_ID"] = role.user or "minioadmin"
+            of_store["AWS_SECRET_ACCESS_KEY"] = role.password or "minioadmin"
         env |= of_store
     return {name: expand(text, env) for name, text in inherited_urls(file).items()} | env
 

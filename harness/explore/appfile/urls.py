@@ -14,9 +14,10 @@ from crosswind.harness.explore.appfile.file import AppFile, variable
 OVERRIDING = ("PGHOSTADDR", "PGSERVICE", "PGSERVICEFILE")
 UNSET = f"unset {' '.join(OVERRIDING)}"
 _URL = re.compile(
-    r"\b(?P<scheme>(?:jdbc:)?(?P<kind>postgres|postgis|mysql|mariadb|redis|mongodb|amqp)[\w+]*)://"
+    r"\b(?P<scheme>(?:jdbc:)?(?P<kind>postgres|postgis|mysql|mariadb|redis|mongodb|amqp|smtp)[\w+]*)://"
     r"(?:[^\s/]*@)?(?P<host>[^\s/?\"']*)(?P<rest>\S*)"
 )
+_DATABASES = {"redis": r"(?:^/|[?&]db=)(\d+)", "mongodb": r"^/([\w-]+)"}
 _KINDS = {"postgis": "postgres", "mariadb": "mysql"}
 # Applications load these files by themselves, but a variable of the environment wins over them.
 _ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local")
@@ -25,7 +26,7 @@ _ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local"
 def inherited_urls(file: AppFile) -> dict[str, str]:
     """Return replacements for the variables in the environment and in .env files that hold a data store's URL.
 
-    Each new value points at the first role of the same kind of store, with its Redis database number.
+    Each new value points at the first role of the same kind of store, with its database of Redis or MongoDB.
     Without such a role it is empty, unless `may_reach` names the server.
     """
     settings: dict[str, str] = {}
@@ -38,9 +39,9 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
         if url := _URL.match(value):
             role = _role_for(file, url["kind"])
             if role:
-                number = re.search(r"(?:^/|[?&]db=)(\d+)", url["rest"]) if url["kind"] == "redis" else None
-                replaced[name] = store_url(file, role, url["scheme"]) + (f"/{number[1]}" if number else "")
-            elif not _may_reach(file, url["host"]):
+                found = re.search(_DATABASES[url["kind"]], url["rest"]) if url["kind"] in _DATABASES else None
+                replaced[name] = store_url(file, role, url["scheme"]) + (f"/{found[1]}" if found else "")
+            elif url["kind"] != "smtp" and not _may_reach(file, url["host"]):
                 replaced[name] = ""
     return replaced
 
@@ -52,9 +53,14 @@ def store_url(file: AppFile, name: str, scheme: str = "") -> str:
         "postgres": ("postgresql", "postgres", role.database or "postgres"),
         "mysql": ("mysql", "root", role.database or "test"),
         "redis": ("redis", "", ""),
+        "mongodb": ("mongodb", "", ""),
+        "smtp": ("smtp", "", ""),
+        "s3": ("http", "", ""),
         "stub": ("http", "", ""),
     }[role.store]
-    scheme = scheme.replace("rediss", "redis") or usual
+    scheme = usual if role.store in ("mongodb", "smtp") else scheme.replace("rediss", "redis") or usual
+    if role.store == "s3":
+        return f"{scheme}://{address}"
     user, password = quote(role.user or user, safe=""), quote(role.password, safe="")
     if scheme.startswith("jdbc:"):
         return f"{scheme}://{address}/{database}?user={user}{password and f'&password={password}'}"

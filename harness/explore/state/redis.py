@@ -7,6 +7,7 @@ A reset restores the DUMP of each key that was touched, and so also undoes what 
 
 from __future__ import annotations
 
+import hashlib
 import json
 import math
 import re
@@ -38,6 +39,10 @@ for _, key in ipairs(KEYS) do
     end
 end
 return found"""
+_CHECKSUM = """
+local sum = ''
+for _, key in ipairs(KEYS) do sum = redis.sha1hex(sum .. (redis.call('DUMP', key) or '')) end
+return sum"""
 _BATCH = 1000
 # So that no key expires within a trial, a reset renews one with less than this left, once a tenth of its time is over.
 _RENEW_S = 600
@@ -64,6 +69,9 @@ class _Key:
         kind = kind.decode()
         plain, counters = _stream(value) if kind == "stream" else (_plain(kind, value), "")
         row = {kind: plain}
+        # As with other times, the days part at 17 hours from now, since few things last that long.
+        if days := int(ttl_ms / 86_400_000 + 0.3):
+            row["days_to_live"] = days
         if expiring := [it for it, _, left_ms in fields if left_ms >= 0]:
             row["expiring"] = _plain("set", expiring)
         return cls(
@@ -124,7 +132,12 @@ class Keys:
             self._refresh()
             before = dict(self._now)
             for database in self._databases:
-                self._load_all(database)
+                for batch in _batches(self._names(database)):
+                    ours = b""
+                    for key in (before.get((database, it)) for it in batch):
+                        ours = hashlib.sha1(ours + (key.dump if key else b"")).hexdigest().encode()
+                    if self._ask(("EVAL", _CHECKSUM, len(batch), *batch)) != [ours]:
+                        self._load(database, batch)
             changed = (
                 {place for place, _ in before.items() ^ self._now.items()} - self._streams - self._unreported
             )
@@ -144,16 +157,17 @@ class Keys:
         names = names if swaps == self._swaps else None
         for database in self._databases:
             if names is None:
-                self._load_all(database)
+                self._load(database, self._names(database))
             else:
                 self._load(
                     database, names | {key for at, key in self._streams | self._unreported if at == database}
                 )
         return names
 
-    def _load_all(self, database: int) -> None:
+    def _names(self, database: int) -> set[bytes]:
+        """Select a database, and return the keys that it has or had."""
         keys = {*self._ask(("SELECT", database), ("KEYS", "*"))[1]}
-        self._load(database, keys | {key for at, key in self._now if at == database})
+        return keys | {key for at, key in self._now if at == database}
 
     def _changed_names(self) -> set[bytes] | None:
         """Return the keys that have changed in any database, or None if all may have."""
@@ -180,8 +194,7 @@ class Keys:
         return None if None in batches else {name for batch in batches for name in batch}
 
     def _load(self, database: int, names: Collection[bytes]) -> None:
-        keys = [*names]
-        for batch in (keys[at : at + _BATCH] for at in range(0, len(keys), _BATCH)):
+        for batch in _batches(names):
             script = "EVAL", _READ, len(batch), *batch, int(self._has_field_expiry)
             found = {it[0]: _Key.of(database, it) for it in self._ask(("SELECT", database), script)[1]}
             for place in ((database, key) for key in batch):
@@ -262,6 +275,11 @@ class Keys:
         for connection in self._connections or ():
             connection.disconnect()
         self._connections = None
+
+
+def _batches(names: Collection[bytes]) -> Iterator[list[bytes]]:
+    keys = [*names]
+    return (keys[at : at + _BATCH] for at in range(0, len(keys), _BATCH))
 
 
 def _stream(reply: list[Any]) -> tuple[dict[str, Any], str]:

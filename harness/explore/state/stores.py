@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from typing import Self
 from urllib.parse import unquote
@@ -17,7 +18,8 @@ from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import Stack
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.state import mysql, postgres, redis
+from crosswind.harness.explore.state import mongodb, mysql, postgres, redis, s3
+from crosswind.harness.explore.state.exchanges import Exchanges
 from crosswind.harness.explore.state.files import Calls, Folder
 from crosswind.harness.explore.state.tracker import (
     Delta,
@@ -32,9 +34,26 @@ from crosswind.harness.explore.state.tracker import (
 )
 from crosswind.harness.scripted import App
 from crosswind.system.description import Description, lacks
-from crosswind.system.servers import External, Kafka, Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis, Stub
+from crosswind.system.interface import Address
+from crosswind.system.servers import (
+    External,
+    Kafka,
+    Minio,
+    MongoDB,
+    MySQL,
+    Postgres,
+    RabbitMQ,
+    Redis,
+    Smtp,
+    Stub,
+)
 
 _SESSION_ID = re.compile(r"[\w-]{16,}")
+# {a kind of store: its role, its driver, and how to get that}
+_DRIVERS = {
+    "mysql": (MySQL, "pymysql", mysql.NO_DRIVER),
+    "mongodb": (MongoDB, "pymongo", "MongoDB needs the driver of the extra `mongodb`: pip install pymongo"),
+}
 
 
 @dataclass(frozen=True)
@@ -55,16 +74,15 @@ class Snapshot:
 
 def expect_drivers(system: object) -> None:
     """Raise PlanError if a store of this system needs a driver that is not installed."""
-    if not lacks("pymysql"):
-        return
     described = Description.of(system).instantiated()
-    if described.way == "compose":
-        services = holders.stack_of(described).services.values()
-        names = [it.name for it in services if it.count and it.login and it.login.protocol == "mysql"]
-    else:
-        names = [name for name, part in described.parts.items() if isinstance(part.source, MySQL)]
-    if names:
-        raise PlanError(f"{names[0]}: {mysql.NO_DRIVER}")
+    for kind, (role, driver, remedy) in _DRIVERS.items():
+        if lacks(driver):
+            services = holders.stack_of(described).services.values() if described.way == "compose" else ()
+            names = [it.name for it in services if it.count and it.login and it.login.protocol == kind]
+            for name in names or [
+                name for name, it in described.parts.items() if isinstance(it.source, role)
+            ]:
+                raise PlanError(f"{name}: {remedy}")
 
 
 def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
@@ -72,8 +90,10 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
 
     Raises StoreError if a role is an external server, since a reset would delete its data.
     """
-    stores = []
+    stores, unread = [], {}
     for name, service in stack.services.items() if (stack := _stack(app)) else ():
+        if service.gap and name not in skip:
+            unread[holders.role_of(name)] = service.gap
         if (login := service.login) and service.count and name not in skip:
             address = app.address(name, str(login.port), direct=True)
             at = address.host, address.port
@@ -87,25 +107,47 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
             )
         if isinstance(role, Stub):
             stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
-        elif isinstance(role, (Postgres, MySQL, Redis)):
-            address = app.address(name, direct=True)
-            at = address.host, address.port
-            if isinstance(role, Postgres):
-                stores.append(Store(name, "postgres", at, role.user))
-            elif isinstance(role, MySQL):
-                stores.append(Store(name, "mysql", at, "root"))
-            else:
-                words = [*map(str, role.arguments), "--requirepass", ""]
-                stores.append(Store(name, "redis", at, password=words[words.index("--requirepass") + 1]))
+        elif isinstance(role, Smtp):
+            stores.append(Store(name, "smtp"))
+        elif isinstance(role, (Kafka, RabbitMQ)):
+            unread[name] = f"{name}: its data is neither read nor reset"
+        elif isinstance(role, (Postgres, MySQL, Redis, MongoDB, Minio)):
+            stores.append(_server(name, role, app.address(name, direct=True)))
+    for store in [it for it in stores if it.kind == "s3" and lacks("boto3")]:
+        stores.remove(store)
+        unread[holders.role_of(store.name)] = (
+            f"{store.name}: to read and reset its objects, pip install boto3"
+        )
+    # Any server beside the application's own may accept mail.
+    known = {it.name for it in stores if it.kind != "smtp"}
+    servers = [
+        it for it, role in app.roles.items() if role not in {*known, *app.external} and app.node(it).address
+    ]
+    if unread or len(servers) > 1 or any(it.kind == "smtp" for it in stores):
+        stores.append(Store("the exchanges", "exchanges", tracker=partial(Exchanges, app, unread)))
     return stores
 
 
+def _server(name: str, role: Postgres | MySQL | Redis | MongoDB | Minio, address: Address) -> Store:
+    at = address.host, address.port
+    if isinstance(role, Postgres):
+        return Store(name, "postgres", at, role.user)
+    if isinstance(role, MySQL):
+        return Store(name, "mysql", at, "root")
+    if isinstance(role, MongoDB):
+        return Store(name, "mongodb", at)
+    if isinstance(role, Minio):
+        return Store(name, "s3", at, role.user, role.password)
+    words = [*map(str, role.arguments), "--requirepass", ""]
+    return Store(name, "redis", at, password=words[words.index("--requirepass") + 1])
+
+
 def gaps_of(app: App, skip: Collection[str] = ()) -> list[str]:
-    """Return a coverage warning for each built-in server role or Compose service whose data `Stores` cannot read."""
-    if stack := _stack(app):
-        return [*stack.gaps]
-    unread = (name for name, role in _roles(app, skip) if isinstance(role, (Kafka, Minio, MongoDB, RabbitMQ)))
-    return [f"{name}: its data is neither read nor reset" for name in unread]
+    """Return the gaps of a Compose file, except for stores that cannot be read. These are gaps once they are called."""
+    stack = _stack(app)
+    return (
+        [gap for gap in stack.gaps if all(gap != it.gap for it in stack.services.values())] if stack else []
+    )
 
 
 def _stack(app: App) -> Stack | None:
@@ -156,9 +198,14 @@ class Stores:
             return postgres.databases(store, prefix, self._remarks)
         if store.kind == "mysql":
             return [mysql.Server(store, prefix, self._remarks)]
-        if store.kind == "redis":
-            return [redis.Keys(store)]
-        return [Calls(store)]
+        if store.kind in ("redis", "s3"):
+            return [redis.Keys(store) if store.kind == "redis" else s3.Objects(store)]
+        if store.kind == "mongodb":
+            is_alone = sum(it.kind in ("postgres", "mysql", "mongodb") for it in self._stores) == 1
+            return [mongodb.Documents(store, "" if is_alone else f"{store.name}.", self._remarks)]
+        if store.tracker:
+            return [store.tracker(self._remarks)]
+        return [Calls(store)] if store.kind == "stub" else []  # mails are among the exchanges
 
     def read(self, since: Snapshot | None = None) -> State:
         """Return the changes committed after the snapshot `since`, or by default after the last reset."""

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, Protocol, runtime_checkable
 
-Kind = Literal["postgres", "mysql", "redis", "stub"]
+Kind = Literal["postgres", "mysql", "redis", "stub", "smtp", "mongodb", "s3", "exchanges"]
 Row = Mapping[str, Any]
 # {(table, a row in the tracker's own exact spelling): the copies gained, or lost if negative}
 Delta = dict[tuple[str, Any], int]
@@ -36,6 +36,7 @@ class Store:
     """A data store that Crosswind has started. Its address is a direct one that bypasses the proxies.
 
     database: the database to log in to; all databases of the server are read. file: the call log of a stub
+    tracker: makes the tracker of data that has no address
     """
 
     name: str
@@ -45,6 +46,7 @@ class Store:
     password: str = field(default="", repr=False)
     database: str = ""
     file: Path | None = None
+    tracker: Callable[[Remarks], Tracker] | None = None
 
 
 @dataclass(frozen=True)

@@ -45,7 +45,7 @@ INSERT INTO `notes` VALUES ('Ä DEFINER=`a`@`b`');
 @contextmanager
 def loaded(kind, dump, content):
     dump.write_bytes(content)
-    role = store("db", StoreRole(kind, dump, "shop"), dump.parent)
+    role = store("db", StoreRole(kind, dump, "shop", "app", "it's"), dump.parent)
     with crosswind.start(db=installed(role, "postgresql" if kind == "postgres" else "mariadb")) as app:
         yield role, app.address("db", direct=True)
 
@@ -55,9 +55,21 @@ def test_a_dump_names_its_database_and_is_refused_wherever_it_is_cut(text, tmp_p
     (tmp_path / "dump").write_text(text)
     assert database_of(tmp_path / "dump") == "live"
     lines = text.encode().splitlines(keepends=True)
-    for end in range(2, len(lines)):
-        with pytest.raises(BadDump, match="cut off"):
+    for end in (0, *range(2, len(lines))):
+        with pytest.raises(BadDump, match=r"cut off|empty"):
             [*Script().postgres(lines[:end])]
+
+
+def test_a_second_database_is_not_the_dump_s_own_and_comments_are_not_needed(tmp_path):
+    (tmp_path / "dump").write_text("CREATE DATABASE other;\nCREATE TABLE t (n int);\n")
+    assert database_of(tmp_path / "dump") == ""
+    with pytest.raises(BadDump, match="cut off"):
+        [*Script().mysql([b"LOCK TABLES `t` WRITE;\n", b"INSERT INTO `t` VALUES (1)"], (), ("", ""))]
+
+
+def test_a_text_of_several_lines_is_not_taken_for_sql():
+    lines = [b"INSERT INTO public.t VALUES ('it''s\n", b"CREATE DATABASE a;\n", b"');\n"]
+    assert [*Script().postgres(lines)] == lines
 
 
 @pytest.mark.slow
@@ -66,7 +78,7 @@ def test_a_dump_of_postgres_loads_as_text_and_as_an_archive(tmp_path, capsys):
     content = POSTGRES.encode()
     for _ in range(2):
         with loaded("postgres", tmp_path / "dump", content) as (role, at):
-            url = f"postgresql://postgres@{at}/shop"
+            url = f"postgresql://app@{at}/shop"
             with psycopg.connect(url, user="ann") as db:
                 found = db.execute("select lower(text), roles from notes, pg_policies").fetchall()
             assert found == [("grant ä,maintain", ["ann", "bob"])]
@@ -80,7 +92,7 @@ def test_a_dump_of_postgres_loads_as_text_and_as_an_archive(tmp_path, capsys):
 def test_a_dump_of_mysql_or_mariadb_loads_on_either(tmp_path, capsys):
     with loaded("mysql", tmp_path / "dump", MYSQL.encode()) as (_, at):
         with (
-            pymysql.connect(host=at.host, port=at.port, user="root", database="shop") as db,
+            pymysql.connect(host=at.host, port=at.port, user="app", password="it's", database="shop") as db,
             db.cursor() as cursor,
         ):
             cursor.execute("select * from seen")

@@ -390,6 +390,8 @@ def test_a_reset_renews_times_to_live_and_a_cookie_names_its_table(app):
             assert stores.tables_named_by(["s%3AZk3_q9Xw-Lm2Vb7Tn4Ys.signed", "17"]) == {"cache:sess:*"}
             stores.reset()
             assert db.dbs[0].ttl("lock") > 5
+            db.dbs[0].expire("lock", 30 * 86400)
+            assert [it.new["days_to_live"] for it in stores.read()] == [30]
 
 
 def test_calls_to_a_stub_are_rows_and_a_folder_is_reset(app, tmp_path):
@@ -599,6 +601,15 @@ def test_a_background_writer_fails_no_reset_and_no_check(app, kind, table):
             writer.result()
             stores.reset()
             assert [*db.run("select n from x")] == [(0,)]
+
+
+def test_checksums_find_a_key_whose_notice_was_lost(app):
+    with closing(Cache(app)) as cache, only(app, "cache") as stores:
+        cache.dbs[1].set("quiet", 1)
+        stores._trackers[0][1]._changed_names()
+        assert (stores.read(), stores.verify()) == ((), ["cache/3:quiet"])
+        stores.reset()
+        assert not cache.dbs[1].exists("quiet")
 
 
 def test_a_stream_gets_its_owners_and_its_last_id_back(app):

@@ -1,0 +1,116 @@
+"""A parser for SMTP (RFC 5321), with pipelining and BDAT. It also reads each mail that the server accepts."""
+
+from __future__ import annotations
+
+import json
+import re
+from email import message_from_bytes, policy
+from email.message import Message
+
+from crosswind.clusters.proxies.exchanges.errors import Replace
+from crosswind.clusters.proxies.exchanges.exchange import Side
+from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
+from crosswind.clusters.proxies.exchanges.stream import InFlight, Parsing, Stream, Unreadable
+
+_ROUTINE = ("EHLO", "HELO", "AUTH", "STARTTLS", "NOOP", "RSET", "QUIT", "VRFY", "HELP")
+_ENVELOPE = ("MAIL", "RCPT", "DATA", "BDAT")
+_MESSAGE = "send mail"
+# A server may answer any command so. Both sides then close the connection.
+_CLOSING = Replace(
+    "421 Service not available", b"421 4.3.2 Service not available, closing transmission channel\r\n"
+)
+# How much of a mail is read, and how much of its text goes into the log of exchanges.
+_MOST_BYTES, _MOST_CHARACTERS = 256 * 1024, 2000
+_MARKUP = re.compile(r"<style\b[^<>]*>[^<]*|<[^<>]*>", re.IGNORECASE)
+
+
+class Smtp(Parser):
+    was_turns = True
+
+    def __init__(self) -> None:
+        self._in_flight: InFlight[bytearray] = InFlight()  # with the command or the mail
+        self._code = b""  # of the last reply, which says what the client sends next
+
+    @staticmethod
+    def recognises(side: Side, first: bytes) -> bool | None:
+        return side == "reply" and starts_with(first, b"220")
+
+    def requests(self, stream: Stream) -> Parsing[None]:
+        chunks = bytearray()
+        while True:
+            exchange = yield from stream.begin("smtp")
+            code, self._code = self._code, b""
+            is_alone = not self._in_flight
+            self._in_flight.add(exchange, data := bytearray())
+            if code == b"354":
+                exchange.name, exchange.refusal = _MESSAGE, _CLOSING
+                while (line := (yield from stream.line(_MOST_BYTES))) != b".":
+                    data += (line.removeprefix(b".") + b"\n")[: _MOST_BYTES - len(data)]
+                continue
+            line = yield from stream.line()
+            verb, *words = ["AUTH"] if code == b"334" else line.decode("latin-1").upper().split(" ")
+            if verb not in (*_ROUTINE, *_ENVELOPE):  # FTP has the same greeting
+                raise Unreadable
+            exchange.name = _MESSAGE if verb == "BDAT" and "LAST" in words else verb
+            exchange.routine = verb in _ROUTINE
+            exchange.refusal = _CLOSING if is_alone and not exchange.routine else None
+            if verb == "BDAT":
+                if not (words and words[0].isdecimal()):
+                    raise Unreadable
+                chunks += yield from stream.read(int(words[0]), _MOST_BYTES - len(chunks))
+                data += chunks if exchange.name == _MESSAGE else b""
+            else:
+                data += line
+                chunks.clear()
+            if verb == "STARTTLS":
+                stream.cut()
+                if (yield from stream.peek(1)) == b"\x16":
+                    raise Unreadable("tls")
+
+    def replies(self, stream: Stream) -> Parsing[None]:
+        recipients: list[str] = []
+        while True:
+            exchange, data = (yield from stream.begin("smtp")), None
+            if self._in_flight:
+                exchange, data = self._in_flight.popleft()
+                stream.answer(exchange)
+            while (line := (yield from stream.line()))[3:4] == b"-":
+                pass
+            if not re.match(rb"[2-5]\d\d", line):
+                raise Unreadable
+            self._code, is_accepted = line[:3], line.startswith(b"2")
+            if data is None:
+                exchange.name, exchange.outcome, exchange.routine = "notice", "pushed", True
+                continue
+            exchange.outcome, exchange.harmless = self._code.decode(), exchange.name != _MESSAGE
+            if is_accepted and exchange.name == "MAIL":
+                recipients = []
+            elif is_accepted and exchange.name == "RCPT":
+                recipients += re.findall(r": *<?([^\s>]*)", data.decode(errors="replace"))[:1]
+            elif is_accepted and exchange.name == _MESSAGE:
+                exchange.mail = _row(recipients, bytes(data))
+
+
+def _row(recipients: list[str], data: bytes) -> str:
+    """Return, as JSON, what the reader of a mail sees. Its date and its MIME boundaries differ each time."""
+    mail = message_from_bytes(data)
+    parts = [it for it in mail.walk() if not it.is_multipart()]
+    texts = (it for it in parts if it.get_content_maintype() == "text" and not it.get_filename())
+    row = {
+        "to": ", ".join(sorted(recipients)),
+        "subject": str(policy.default.header_fetch_parse("subject", str(mail.get("subject", "")))),
+        "text": next(filter(None, map(_text, texts)), ""),
+        "attachments": ", ".join(filter(None, (it.get_filename() for it in parts))),
+        "id": str(mail.get("message-id", "")),
+    }
+    return json.dumps({name: it[:_MOST_CHARACTERS] for name, it in row.items() if it})
+
+
+def _text(part: Message) -> str:
+    body = part.get_payload(decode=True)
+    assert isinstance(body, bytes)
+    try:
+        text = body.decode(part.get_content_charset("utf-8"), "replace")
+    except (LookupError, ValueError):
+        text = body.decode(errors="replace")
+    return " ".join((_MARKUP.sub(" ", text) if part.get_content_subtype() == "html" else text).split())

@@ -1,0 +1,140 @@
+"""Tracks changes to the objects in an S3 server, such as MinIO.
+
+Each read lists all buckets. An object is downloaded when it is first seen, into a temporary file.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from tempfile import TemporaryFile
+from typing import Any, NamedTuple
+from urllib.parse import urlencode
+
+from crosswind.harness.explore.state.tracker import (
+    ANSWER_S,
+    Change,
+    Delta,
+    Store,
+    StoreError,
+    by_table,
+    minus,
+    paired,
+    readable,
+)
+from crosswind.system.libraries import library
+
+_HEADERS = (
+    "ContentType",
+    "ContentEncoding",
+    "ContentDisposition",
+    "ContentLanguage",
+    "CacheControl",
+    "Metadata",
+)
+# A shorter text is compared as such, so that masks can cover its ids and times.
+_MOST_TEXT_BYTES = 64 * 1024
+
+
+class _Object(NamedTuple):
+    key: str
+    digest: str
+    headers: str  # as JSON
+
+
+class Objects:
+    """Tracks each bucket as a table, and the latest version of each object as a row."""
+
+    def __init__(self, store: Store) -> None:
+        boto3, self._botocore, self._name = library("boto3"), library("botocore"), store.name
+        with self._translated():
+            self._client = boto3.Session(store.user, store.password, region_name="us-east-1").client(
+                "s3",
+                endpoint_url="http://{}:{}".format(*store.address),
+                config=self._botocore.config.Config(
+                    proxies={},
+                    read_timeout=ANSWER_S,
+                    s3={"addressing_style": "path"},
+                    request_checksum_calculation="when_required",
+                ),
+            )
+        self._file = TemporaryFile()  # noqa: SIM115
+        self._contents: dict[str, tuple[int, int]] = {}  # {digest: its size and its offset in the file}
+        self._listed: dict[tuple[Any, ...], _Object] = {}
+        self._buckets: set[str] = set()
+        try:
+            self._start = self._objects()
+        except BaseException:
+            self.close()
+            raise
+        self._required = self._buckets
+
+    def delta(self) -> Delta:
+        return minus(self._objects(), self._start)
+
+    def _objects(self) -> Delta:
+        listed = {}
+        with self._translated():
+            self._buckets = {it["Name"] for it in self._client.list_buckets()["Buckets"]}
+            for bucket in self._buckets:
+                for page in self._client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
+                    for it in page.get("Contents", ()):
+                        version = bucket, it["Key"], it["ETag"], it["LastModified"]
+                        with suppress(self._client.exceptions.NoSuchKey):  # it has just been deleted
+                            listed[version] = self._listed.get(version) or self._download(bucket, it["Key"])
+        self._listed = listed
+        return {(bucket, it): 1 for (bucket, *_), it in listed.items()}
+
+    def _download(self, bucket: str, key: str) -> _Object:
+        reply = self._client.get_object(Bucket=bucket, Key=key)
+        content, headers = reply["Body"].read(), {it: reply[it] for it in _HEADERS if reply.get(it)}
+        if reply.get("TagCount"):
+            tags = self._client.get_object_tagging(Bucket=bucket, Key=key)["TagSet"]
+            headers["Tagging"] = urlencode(sorted((it["Key"], it["Value"]) for it in tags))
+        if (digest := hashlib.sha256(content).hexdigest()) not in self._contents:
+            self._contents[digest] = len(content), self._file.tell()
+            self._file.write(content)
+            self._file.flush()
+        return _Object(key, digest, json.dumps(headers, sort_keys=True))
+
+    def _content(self, digest: str) -> bytes:
+        return os.pread(self._file.fileno(), *self._contents[digest])
+
+    def restore(self, wanted: Delta) -> None:
+        needed = minus(wanted, self.delta())
+        with self._translated():
+            for bucket in (self._required | {it for it, _ in needed}) - self._buckets:
+                self._client.create_bucket(Bucket=bucket)
+            for (bucket, it), count in sorted(needed.items(), key=lambda it: it[1]):
+                if count < 0:
+                    self._client.delete_object(Bucket=bucket, Key=it.key)
+                else:
+                    self._client.put_object(
+                        Bucket=bucket, Key=it.key, Body=self._content(it.digest), **json.loads(it.headers)
+                    )
+
+    def changes(self, delta: Delta) -> Iterator[Change]:
+        for bucket, rows in by_table(delta).items():
+            yield from paired(
+                f"{self._name}:{bucket}", ["name"], ((self._row(it), n) for it, n in rows.items()), "s3"
+            )
+
+    def _row(self, it: _Object) -> dict[str, object]:
+        size = self._contents[it.digest][0]
+        text = readable(self._content(it.digest)) if size <= _MOST_TEXT_BYTES else "\\x"
+        content = f"{size} bytes, {it.digest}" if text.startswith("\\x") else text
+        return {"name": it.key, "content": content, **json.loads(it.headers)}
+
+    @contextmanager
+    def _translated(self) -> Iterator[None]:
+        try:
+            yield
+        except (self._botocore.exceptions.BotoCoreError, self._botocore.exceptions.ClientError) as error:
+            raise StoreError(str(error)) from None
+
+    def close(self) -> None:
+        self._client.close()
+        self._file.close()

@@ -1,0 +1,43 @@
+"""A POST saves a receipt in a store, and retries once. Unless FIXED is set, the retry has a new id."""
+
+import os
+import smtplib
+import uuid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+KIND, ADDRESS = os.environ["KIND"], os.environ["STORE"]
+if KIND == "mongodb":
+    import pymongo
+
+    receipts = pymongo.MongoClient(f"mongodb://{ADDRESS}", retryWrites=False).shop.receipts
+elif KIND == "s3":
+    import boto3
+    from botocore.config import Config
+
+    s3 = boto3.client("s3", config=Config(retries={"total_max_attempts": 1}, proxies={}))
+    if not s3.list_buckets()["Buckets"]:
+        s3.create_bucket(Bucket="receipts")
+
+
+def save(name):
+    if KIND == "mongodb":
+        receipts.replace_one({"_id": name}, {"total": 5}, upsert=True)
+    elif KIND == "s3":
+        s3.put_object(Bucket="receipts", Key=name, Body=b"total 5")
+    else:
+        with smtplib.SMTP(ADDRESS, local_hostname="shop", timeout=5) as server:
+            server.sendmail("a@shop.test", "b@shop.test", f"Message-ID: <{name}@shop.test>\n\ntotal 5")
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        name = str(uuid.uuid4())
+        try:
+            save(name)
+        except Exception:
+            save(name if os.environ.get("FIXED") else str(uuid.uuid4()))
+        self.send_response(204)
+        self.end_headers()
+
+
+ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Handler).serve_forever()
