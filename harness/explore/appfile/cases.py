@@ -54,6 +54,8 @@ class Chooser:
         kinds = [*groups.values()]
         cases = [it for kind in kinds if kind[0].recorded.changes for it in self._of_kind(kind)]
         cases += [*self._races(kinds, is_named=bool(wanted)), *self._lookups()]
+        examples = {it.action: it for it in self._examples}
+        cases.sort(key=lambda case: partners.turn([examples[it] for it in case.actions if it in examples]))
         if not wanted:
             return cases
         chosen: dict[str, Case] = {}

@@ -115,7 +115,7 @@ class Keyring:
             and all(place.startswith(COOKIE) for place in places)
             and any(fact.table not in self._recording.sessions for fact in work(it.changes))
             and bool(self._needs(it))
-            and not any(re.search("(?i)pass|pwd", name) for name in it.request.fields)
+            and not it.may_log_in
         )
 
     def _ask(self, request: Request, app: App) -> dict[str, str]:

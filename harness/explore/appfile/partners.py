@@ -6,8 +6,10 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import pairwise
 
 from crosswind.harness.explore.appfile.recorder import Recorded
+from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import Shape, probe
@@ -81,6 +83,15 @@ def rank(pair: Pair) -> tuple[int, ...]:
         a.action.name == b.action.name,
         bool(a.tables & b.uses) + bool(b.tables & a.uses or not b.recorded.changes),
         a.place - b.place,
+    )
+
+
+def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
+    """Return a key that puts two edits of one row first, and logins and GETs last."""
+    is_aside = any(it.recorded.request.method in READS or it.recorded.may_log_in for it in examples)
+    return is_aside, not any(
+        a is not b and a.action.name == b.action.name and a.rows["update"] & b.rows["update"]
+        for a, b in pairwise(examples)
     )
 
 

@@ -5,15 +5,17 @@ Requests are passed on one at a time, so that each change in the stores can be a
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
+from functools import cached_property
 from http.client import HTTPResponse
 from threading import Lock, Thread
 
 from crosswind.harness.explore.appfile.replay import READS, Request, status_of
-from crosswind.harness.explore.appfile.tokens import tokens_of
+from crosswind.harness.explore.appfile.tokens import COOKIE, tokens_of
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Fact, Masks, Snapshot, State, StoreError, Stores
 from crosswind.harness.scripted import App
@@ -32,7 +34,7 @@ STREAM = "its reply is a stream or a long poll, which was passed on and cannot b
 Fetched = tuple[HTTPResponse, bytes | None]
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
+@dataclass(frozen=True, eq=False, repr=False)
 class Recorded:
     """A request, and what it did.
 
@@ -49,6 +51,12 @@ class Recorded:
     statements: frozenset[str] = frozenset()
     text: str | None = None
     tokens: Mapping[str, str] = field(default_factory=dict)
+
+    @cached_property
+    def may_log_in(self) -> bool:
+        """Tell whether the request seems to exchange a password for a cookie."""
+        has_cookie = any(it.startswith(COOKIE) for it in self.tokens)
+        return has_cookie and any(re.search("(?i)pass|pwd", it) for it in self.request.fields)
 
 
 @dataclass(repr=False)

@@ -87,7 +87,7 @@ def test_each_request_is_explored_or_accounted_for(tmp_path):
         ]
     assert [it.name for it in chosen if len(it.actions) == 1 and it.is_likely] == [
         *("POST /notes", "POST /notes/*/star", "POST /notes/*/rename"),
-        *("PUT /event/upload", "GET /event/unsubscribe", "POST /event/nonce", "POST /event/limited -> 429"),
+        *("PUT /event/upload", "POST /event/nonce", "POST /event/limited -> 429", "GET /event/unsubscribe"),
     ]
     assert {"POST /login", "GET /notes", "POST /notes+PUT /event/upload"} <= by_name.keys()
     assert pair.sessions == {"visitors"}
