@@ -1,8 +1,7 @@
 """One queue for the trials of all sources.
 
 No trial of a round begins while a source has a trial of an earlier round. In the first round, the sources go in their
-given order: each with its likeliest trial, and then each with the rest. In later rounds they take turns, in an
-order that the seed draws.
+given order. In later rounds they take turns, in an order that the seed draws.
 """
 
 from __future__ import annotations
@@ -20,8 +19,6 @@ from crosswind.reports.exploration.result import Trial
 
 # A change of source may need a reset to a distant state, so a turn has several trials.
 TURN = 6
-# A source first lists its steps, and then makes its likeliest trial.
-FIRST_TURN = 2
 
 
 class Round(IntEnum):
@@ -97,6 +94,6 @@ class Queue:
         if (number := self._sources[place].due()) is None:
             return None
         if number == Round.FIRST:
-            return number, int(self._taken[place, number] >= FIRST_TURN), 0.0, place
+            return number, 0, 0.0, place
         turn = self._taken[place, number] // TURN
         return number, turn, Random(f"{self._seed}/{number:d}/{place}").random(), place

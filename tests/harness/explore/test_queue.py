@@ -57,8 +57,7 @@ def test_each_trial_comes_once_in_its_round_and_the_seed_orders_only_later_round
     everything = sorted((number, place) for place, some in enumerate(rounds) for number in some)
     taken, firsts = drained(rounds, seed), sum(it.count(0) for it in rounds)
     assert sorted(taken) == everything and [it for it, _ in taken] == [it for it, _ in everything]
-    begun = [(0, place) for place, some in enumerate(rounds) for it in some[:2] if it == 0]
-    assert taken[: len(begun)] == begun and taken[:firsts] == drained(rounds, seed + 1)[:firsts]
+    assert taken[:firsts] == everything[:firsts]
     assert taken == drained(rounds, seed) != drained(rounds, seed + 1)
 
 
