@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 
 from crosswind.checkers.words import count
-from crosswind.reports.exploration.result import CASES, FAULTS, ORDERS, PAIRS, Exploration, Outcome
+from crosswind.reports.exploration.result import CASES, FAULTS, ORDERS, PAIRS, Exploration
 
 
 def extent(result: Exploration) -> str:
     """Return how far an incomplete search got, such as "212 of 769 trials; first round done"."""
-    made = sum(it.outcome is not Outcome.NOT_HIT for it in result.trials)
-    untried = sum(result.account.count(it).missed for it in (FAULTS, PAIRS, ORDERS))
+    counts = [result.account.count(it) for it in (FAULTS, PAIRS, ORDERS)]
+    made, untried = sum(it.tried for it in counts), sum(it.missed for it in counts)
     parts = [f"{made:,} of {count(made + untried, 'trial')}", _first_round(result)]
     if cases := result.account.count(CASES).missed:
         parts.append(f"the trials of {count(cases, 'more case')} are not counted")
