@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from crosswind.checkers.words import count
-from crosswind.reports.exploration.result import CASES, FAULTS, ORDERS, PAIRS, Exploration
+from crosswind.reports.exploration.result import AT_FAILURE, CASES, FAULTS, ORDERS, PAIRS, Exploration
 
 
 def extent(result: Exploration) -> str:
@@ -29,7 +29,7 @@ def times(result: Exploration) -> str:
 def _first_round(result: Exploration) -> str:
     if result.first_round_done:
         return "first round done"
-    if not (seconds := result.first_round_s):
+    if not (seconds := result.first_round_s) or result.stopped == AT_FAILURE:
         return "first round not done"
     needed = f"{math.ceil(seconds / 60)}m" if seconds > 90 else f"{math.ceil(seconds / 5) * 5}s"
     return f"first round not done, it needs a time limit of about {needed}"

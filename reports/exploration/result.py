@@ -24,6 +24,7 @@ SAME_POLL = "each repeats a poll that changed nothing, with the same request and
 PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
 AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
+AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)"
 _AFTER_CHECKS = (
     "it hit after the scenario's checks, which therefore could not fail; let the scenario wait for that work,"
     " or end it with app.stays(check)"

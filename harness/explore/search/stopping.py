@@ -10,10 +10,9 @@ import time
 from collections.abc import Iterator
 
 from crosswind.reports.account import NOT_REACHED
-from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration
+from crosswind.reports.exploration.result import AT_FAILURE, BLIND_SPOTS, Exploration
 
 AT_CTRL_C = "the search was interrupted"
-_AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)"
 
 
 class Stopped(KeyboardInterrupt):
@@ -34,7 +33,7 @@ class Limits:
     def check(self, result: Exploration) -> None:
         """Raise Stopped if no more work may begin."""
         if self._fail_fast and result.failures:
-            raise Stopped(_AT_FAILURE)
+            raise Stopped(AT_FAILURE)
         if time.monotonic() >= self._until_s:
             raise self._time_is_up()
 
