@@ -64,6 +64,7 @@ LAYERS = {
         "logs": (),
         "proxies": ("machine",),
         "confinement": ("machine", "proxies"),
+        "files": ("machine", "confinement"),
         "netns": ("machine",),
         "disks": ("machine",),
         "process": ("machine", "proxies", "netns", "disks"),

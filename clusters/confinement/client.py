@@ -25,7 +25,7 @@ class Sandbox:
     projects, others, may_write: see `Folders`
     log:       gets a line of JSON for each outside server that a program calls
     strangers: children of this process that are not ours, as after `redis-server & exec crosswind`
-    lacks:     see `Warden`
+    lacks:     see `Warden`. users: the path of the view's user namespace, if it has one
     """
 
     def __init__(
@@ -52,8 +52,9 @@ class Sandbox:
                 f"no private view of {projects[0]} can be made ({self.close()}); set TMPDIR to a folder"
                 " with room for a copy of it"
             )
+        self._written, self._read_bytes = set[Path](), 0
         self.lacks: dict[str, str]
-        self._directory, root, self.lacks = json.loads(line)
+        self._directory, root, self.users, self.lacks = json.loads(line)
         self.view = View(Path(self._directory, TREE), Path(root), [str(it) for it in projects if it.name])
 
     def unprotected(self) -> list[str]:
@@ -104,12 +105,13 @@ class Sandbox:
             raise ClusterError(f"the process that confines the programs has ended: {reason}") from None
 
     def written(self) -> set[Path]:
-        """Return the files and folders that a recorded command has written or named."""
-        with contextlib.suppress(FileNotFoundError):
-            return {
-                *map(Path, os.fsdecode(Path(self._directory, warden.WRITTEN).read_bytes()).split("\0")[:-1])
-            }
-        return set()
+        """Return the files and folders that programs with `notes_writes` have written, named or removed."""
+        with contextlib.suppress(FileNotFoundError), Path(self._directory, warden.WRITTEN).open("rb") as log:
+            log.seek(self._read_bytes)
+            for path in log.read().split(b"\0")[:-1]:
+                self._read_bytes += len(path) + 1
+                self._written.add(Path(os.fsdecode(path)))
+        return self._written
 
     def close(self) -> str:
         """End the programs, and remove the view. Return the last line of the warden's errors."""

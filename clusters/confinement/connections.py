@@ -41,7 +41,8 @@ class Policy:
     leads:       {a port of this machine, or the file name of a Unix socket: the "ip:port" that it leads to}
     may_reach:   hosts, "host:port" and paths of sockets
     downloads:   whether it may call web servers of other machines, and the package indexes of its environment
-    is_recorded: whether it runs only once. Then nothing is refused, and the files that it writes are noted
+    is_recorded: whether it runs only once. Then nothing is refused
+    notes_writes: whether the files that it writes are noted
     """
 
     name: str
@@ -49,6 +50,7 @@ class Policy:
     may_reach: Sequence[str] = ()
     downloads: bool = False
     is_recorded: bool = False
+    notes_writes: bool = False
 
 
 def indexes(settings: Collection[str]) -> list[str]:

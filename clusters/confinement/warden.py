@@ -50,9 +50,11 @@ class Warden:
         self._owner, self.lacks = os.getppid(), dict[str, str]()
         self._try("seccomp", _probe)
         self.root = tree = directory / TREE
+        self.users = ""
         self._handles = self._try("overlay", lambda: [*overlay.build(folders, tree), os.open("/", os.O_PATH)])
         if self._handles:
             self.root = Path(f"/proc/{os.getpid()}/fd/{self._handles.pop()}")
+            self.users = f"/proc/{os.getpid()}/fd/{self._handles[0]}" if self._handles[1:] else ""
         else:
             _empty(directory)
             copies.Copier(folders, tree).copy()
@@ -128,7 +130,7 @@ class Warden:
             peer.send(b".")
         else:
             held: dict[int, int | None] = dict.fromkeys([enter.CONNECT, *(CHANGES if is_copy else ())])
-            if policy.is_recorded:
+            if policy.notes_writes:
                 held |= {number: it.flags for number, it in WRITES.items()}
             self._held.update(held)
             how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else [*held.items()]}
@@ -229,7 +231,7 @@ def main(plan: Facts) -> None:
         directory = Path(name).resolve()
         try:
             warden = Warden(directory, Folders(*plan["folders"]), plan["log"], plan["strangers"])
-            print(json.dumps([str(directory), str(warden.root), warden.lacks]), flush=True)
+            print(json.dumps([str(directory), str(warden.root), warden.users, warden.lacks]), flush=True)
             warden.serve()
         finally:
             process_tree.send(process_tree.descendants(os.getpid()), signal.SIGKILL)

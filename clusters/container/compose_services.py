@@ -32,12 +32,6 @@ _WORKER = re.compile(
     r"^\S*worker|(?<!-)\bworker\b|sidekiq|celery(?!.*flower)|consumer|scheduler|queue:work|\bcron|\bbeat\b"
 )
 _DATA = re.compile(r"/var/lib/|/bitnami|.*/(pg)?data(/|$)")
-# What a program can make again is no state.
-_DERIVED = re.compile(r"node_modules|venv|vendor|bundle|site-packages|cache|static|\blogs?\b|/\.\w|/tmp\b")
-_CODE = re.compile(
-    r".*\.(py|[cm]?[jt]sx?|rb|go|php|java|kt|rs|exs?|cs|sh|sql|conf|html)|package\.json|Dockerfile"
-)
-_SQLITE = re.compile(r"sqlite3?(:|$)|\.sqlite3?\b|/\w+\.db$")
 
 
 @dataclass(frozen=True)
@@ -140,8 +134,6 @@ def stack_of(
         if other or service.login:
             service = replace(service, is_store=True)
             data |= {*_data_folders(it)}
-        elif not service.once:
-            gaps += _files(it)
         services[it.name] = service
     file = copy.deepcopy(users)
     notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
@@ -246,33 +238,6 @@ def _data_folders(store: Settings) -> Iterator[Path]:
             and not (mount.get("read_only") or has_settings or source.is_file())
         ):
             yield source.resolve()
-
-
-def _files(it: Settings) -> Iterator[str]:
-    """Yield a sentence for each volume, folder or SQLite database in which a service keeps state.
-
-    The service is not a store, so Crosswind neither reads nor resets this state. The sentences become `Stack.gaps`.
-    """
-    for key, value in it.of_file.items():
-        if _SQLITE.search(value.lower()):
-            yield f"{it.name} uses SQLite ({key}), which Crosswind can neither read nor reset"
-    for mount in it.said.get("volumes", ()):
-        source, target = mount.get("source"), mount["target"]
-        if not source or mount.get("read_only") or _DERIVED.search(target):
-            continue
-        if mount["type"] == "volume":
-            yield f"the volume {source} holds files, which Crosswind neither reads nor resets"
-        elif mount["type"] == "bind":
-            folder = Path(source)
-            names = [folder.name] if folder.is_file() else [path.name for path in folder.glob("*")]
-            if database := next((name for name in names if _SQLITE.search(f"/{name}")), None):
-                yield f"{it.name} has the SQLite file {database}, which Crosswind can neither read nor reset"
-            elif (
-                not folder.is_file()
-                and not target.startswith("/etc")
-                and not any(map(_CODE.fullmatch, names))
-            ):
-                yield f"the folder {folder.name} holds files, which Crosswind neither reads nor resets"
 
 
 def _own_volumes(file: Facts) -> Iterator[str]:

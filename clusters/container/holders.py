@@ -71,6 +71,7 @@ def with_holders(stack: Stack, image: str) -> Facts:
     """
     side = sidecar.service(image)
     side["cap_add"] += ["KILL", "DAC_OVERRIDE"]  # the second for the stacks of services that are not root
+    side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset their files
     made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
     originals, containers = made["services"], containers_of(stack)
     services = made["services"] = {SIDE: originals.pop(SIDE)}

@@ -54,9 +54,6 @@ if sys.version_info < (3, 11):
     sys.exit("its Python is older than 3.11; set {IMAGE_VARIABLE} to an image with a later one")
 zipfile.ZipFile(io.BytesIO(sys.stdin.buffer.read())).extractall("{_CODE}")
 """
-_RUN = (
-    f"import runpy, sys; sys.path.insert(0, '{_CODE}'); runpy.run_module('{SUPERVISOR}', run_name='__main__')"
-)
 
 
 def image(engine: Engine) -> str:
@@ -94,6 +91,14 @@ def exec_command(container: str) -> list[str]:
     return ["docker", "exec", "-i", container, "python3"]
 
 
+def module_command(container: str, module: str) -> list[str]:
+    """Return the command that runs one of our modules in a side container that has the supervisor's code."""
+    code = (
+        f"import runpy, sys; sys.path.insert(0, '{_CODE}'); runpy.run_module('{module}', run_name='__main__')"
+    )
+    return [*exec_command(container), "-ISc", code]
+
+
 def run_command(container: str, image: str) -> list[str]:
     """Return the command that runs Python in a new side container, which removes itself afterwards."""
     how = service(image)
@@ -129,9 +134,7 @@ async def start_supervisor(
             raise ClusterError(f"the side container cannot run the proxies: {why}")
     with log.open("ab") as errors:
         return await asyncio.create_subprocess_exec(
-            *exec_command(container),
-            "-ISc",
-            _RUN,
+            *module_command(container, SUPERVISOR),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,
             stderr=errors,

@@ -207,6 +207,16 @@ class StackCluster(SystemCluster):
         said: Facts = self.stack.file["services"][self._services[name].name]
         return said
 
+    def is_store(self, name: str) -> bool:
+        return self._services[name].is_store
+
+    def side_command(self, module: str) -> list[str]:
+        return sidecar.module_command(self._held.container(SIDE), module)
+
+    async def inspect(self, name: str) -> Facts:
+        container = self._held.container(name)
+        return await self._held.engine.call(f"inspect {name}", lambda api: api.inspect_container(container))
+
     # The test's connections.
 
     async def _open_published_ports(self) -> None:

@@ -11,7 +11,6 @@ from dataclasses import replace
 from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import NOT_HTTP, Service, Stack
 from crosswind.clusters.user.backends.stack import StackCluster
-from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, expect_roles
 from crosswind.harness.scripted import App
 from crosswind.reports.secrets import learn_settings
@@ -34,11 +33,6 @@ def with_roles(file: AppFile) -> AppFile:
     )
     print(*(f"  {line}" for line in stack.lines()), sep="\n", flush=True)
     running = {holders.role_of(name): it for name, it in stack.services.items() if not it.once and it.count}
-    if not any(it.login for it in running.values()):
-        raise PlanError(
-            f"{file.path}: no service is recognized as PostgreSQL, MySQL or Redis, so nothing could be judged;"
-            ' if a service is one of these, declare it in an app.toml: services.db = "postgres"'
-        )
     programs = [name for name, it in running.items() if not it.login]
     expect_roles("restart", file.rules.restart, programs, "a program")
     expect_roles("entry", file.entries, programs, "a program")

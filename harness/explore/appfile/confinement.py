@@ -22,6 +22,8 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.outputs import keep_outputs
 from crosswind.harness.explore.judgement.side_effects import SideEffects
+from crosswind.harness.explore.state.file_places import InView
+from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Effect
 from crosswind.reports.words import visible
@@ -39,7 +41,6 @@ _USUAL = {
 _SOCKET_FOLDERS = ("/tmp", "/run/postgresql", "/run/mysqld", "/var/lib/mysql", "/run/redis", "/run/valkey")
 _ENGINES = ("/var/run/docker.sock", "~/.docker/desktop/docker.sock", f"/run/user/{os.getuid()}/docker.sock")
 _INDEX_FILES = (".npmrc", "~/.npmrc", "~/.config/pip/pip.conf", "~/.pip/pip.conf", "/etc/pip.conf")
-_LESS_TELLING = re.compile(r"(^|/)(\.|(logs?|tmp|cache)/)|\.(log|out|pid)$")
 
 
 class Confinement:
@@ -64,7 +65,6 @@ class Confinement:
         self._log.touch()
         self._sandbox: Sandbox | None = None
         self._cluster: Path | None = None
-        self._is_prepared = False
         self._pid = os.getpid()
         if sys.platform != "linux":
             self._warn(
@@ -137,7 +137,8 @@ class Confinement:
                 (port, names), address = _USUAL[store.store], addresses[name]
                 # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
                 leads |= dict.fromkeys((port, *names, address.port, f".s.PGSQL.{address.port}"), address)
-        allowed = self.may_reach(role if role in file.services else CLIENT)
+        caller = role if role in file.services else CLIENT
+        allowed = self.may_reach(caller)
         if file.compose:
             allowed += [*_ENGINES, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
         if role != program:
@@ -148,6 +149,8 @@ class Confinement:
             [str(self._path(it)) if "/" in it and not it.startswith("@") else it for it in allowed],
             downloads=role != program,
             is_recorded=program == RECORDED,
+            # Without services, the commands are the application, and their files are its work.
+            notes_writes=bool(file.services) and caller == CLIENT and program != PREPARE,
         )
 
     def may_reach(self, role: str) -> list[str]:
@@ -159,14 +162,11 @@ class Confinement:
                 lines = self._path(name).read_text("utf-8", "replace").splitlines()
                 yield from indexes([f"pip_{it}" for it in lines if not it.startswith(("#", ";"))])
 
-    def begin_counting(self) -> None:
-        """Take the view as it is now for the start, so that what `setup` and `prepare` have changed is no gap."""
-        if self._sandbox:
-            self._sandbox.view.changes()
-            self._is_prepared = True
+    def files(self, app: App) -> InView:
+        return InView(self.sandbox(app.directory), self._here)
 
     def end_recording(self) -> None:
-        """Give the user the new files of the recorded command. All other changes are those of its requests."""
+        """Give the user the new files of the recorded command."""
         if sandbox := self._sandbox:
             changes, written = sandbox.view.changes(), sandbox.written()
             own = {it for it in changes if it in written or not written.isdisjoint(it.parents)}
@@ -174,30 +174,16 @@ class Confinement:
             if dropped := keep_outputs(sandbox.view, {it: changes[it] for it in own}, places):
                 names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")
                 print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
-            sandbox.view.changes()  # the folders that the project has got are no change of a request
-            self._note(files=[str(it) for it in changes if it not in own])
-
-    def note_changes(self) -> None:
-        if self._sandbox and self._is_prepared:
-            self._note(files=[*map(str, self._sandbox.view.changes())])
 
     def note_refusal(self, role: str, address: str) -> None:
-        self._note(program=role, address=address, is_allowed=False)
-
-    def _note(self, **facts: object) -> None:
-        with self._log.open("ab", buffering=0) as log:
-            log.write(f"{json.dumps(facts)}\n".encode())
+        with self._log.open("a") as log:
+            log.write(json.dumps({"program": role, "address": address, "is_allowed": False}) + "\n")
 
     def watch(self) -> SideEffects:
         """Return what is new since the last call."""
-        self.note_changes()
         lines = dict.fromkeys(it for it in self._log.read_text().split("\n")[:-1] if it not in self._read)
-        notes = [*map(json.loads, lines)]
-        # Python compiles a module when a request first imports it.
-        files = {it for note in notes for it in note.get("files", ()) if "/__pycache__/" not in it}
-        names = sorted(self._name(Path(it)) for it in files - self._read.keys())
-        self._read |= lines | dict.fromkeys(files)
-        calls = [(it["program"], it["address"], it["is_allowed"]) for it in notes if "program" in it]
+        self._read |= lines
+        calls = [(it["program"], it["address"], it["is_allowed"]) for it in map(json.loads, lines)]
         return SideEffects(
             [self._refusal(program, address) for program, address, is_allowed in calls if not is_allowed],
             [
@@ -205,7 +191,6 @@ class Confinement:
                 for role, address, is_allowed in calls
                 if is_allowed and role in self._file.roles
             ],
-            sorted(names, key=lambda it: bool(_LESS_TELLING.search(it))),
         )
 
     def _name(self, path: Path) -> str:
@@ -228,15 +213,13 @@ class Confinement:
         return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP)) else Effect.UNKNOWN
 
     def _end_sandbox(self) -> None:
-        self.note_changes()
-        sandbox, self._sandbox, self._is_prepared = self._sandbox, None, False
+        sandbox, self._sandbox = self._sandbox, None
         if sandbox:
             sandbox.close()
 
     def close(self) -> None:
         """Remove the view. Print the refusals that no result has, since they may be why a start has failed."""
         with self._scratch:
-            self._is_prepared = False
             self._end_sandbox()
             for sentence, _ in self.watch().refusals:
                 print(sentence, flush=True)

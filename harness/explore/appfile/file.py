@@ -228,10 +228,6 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
     roles = {name: _role(name, it, path.parent) for name, it in table.get("roles", {}).items()}
     if len({*map(variable, roles)}) < len(roles):
         raise PlanError("roles: two names differ only in case, or in - and _; rename one")
-    if not (compose or any(isinstance(it, StoreRole) for it in roles.values())):
-        raise PlanError(
-            'roles: no role is a store, so nothing could be judged; add one, such as roles.db = "postgres"'
-        )
     for name, command in table.get("commands", {}).items():
         # A key below [commands] belongs to that table, so this slip would otherwise run as a command.
         if name in KEYS and (name != "baseline" or str(command).endswith(".toml")):

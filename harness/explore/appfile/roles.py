@@ -41,7 +41,7 @@ def system(file: AppFile, url: str = "", confinement: Confinement | None = None)
     # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
     harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
     return SimpleNamespace(
-        roles=roles, start_s=file.start_s, harmless=harmless, close=confinement and confinement.note_changes
+        roles=roles, start_s=file.start_s, harmless=harmless, private_view=confinement and confinement.files
     )
 
 

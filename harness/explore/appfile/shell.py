@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO
 
 from crosswind.clusters.confinement.folders import below, entries
+from crosswind.clusters.files.databases import HEADER
 from crosswind.clusters.machine import process_tree
 from crosswind.clusters.machine.environment import inherited_environment
 from crosswind.harness.errors import PlanError
@@ -110,8 +111,6 @@ class Shell:
                 raise PlanError(
                     f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
                 )
-        if self._confinement:
-            self._confinement.begin_counting()
 
     def record(
         self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
@@ -125,6 +124,7 @@ class Shell:
         )
         # A shell also runs a script that has no #! line.
         command, directory = ["bash", "-c", 'exec "$@"', "bash", *command], sandbox.view.path(Path.cwd())
+        sandbox.view.changes()  # those of `setup` and `prepare`
         code = sandbox.run(command, policy, _environment(env), directory, (0, 1, 2))
         self._confinement.end_recording()
         return code
@@ -190,7 +190,9 @@ def _show(source: Path, target: Path, shown: Path) -> None:
     """
     for entry in [it for it in entries(source) if not os.path.lexists(shown / it.name)]:
         with contextlib.suppress(OSError):  # it is gone, or cannot be read
-            if entry.is_file() and entry.stat().st_size <= _COPIED_BYTES:
+            is_small = entry.is_file() and entry.stat().st_size <= _COPIED_BYTES
+            # Commands must fill the database that the services use.
+            if is_small and not Path(entry).read_bytes().startswith(HEADER):
                 shutil.copy(entry, shown)
             else:
                 (shown / entry.name).symlink_to(target / entry.name)

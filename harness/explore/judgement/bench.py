@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import ExitStack
-from dataclasses import dataclass
-from itertools import pairwise
+from dataclasses import dataclass, replace
+from functools import partial
+from itertools import filterfalse, pairwise
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules, folder
+from crosswind.harness.explore.judgement.noise import Noise, of_files
 from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.running.traffic import Traffic
 from crosswind.harness.explore.state import Masks, Snapshot, State, Stores, View, stores_of
+from crosswind.harness.explore.state.file_places import places_of
+from crosswind.harness.explore.state.file_store import Files
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message
@@ -70,13 +74,26 @@ class Bench:
         if rules.prepare:
             rules.prepare(app)
             time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._has_worker else 0))
-        self.stores = stack.enter_context(Stores(found, folders=[files]))
+        places, restart = places_of(app), partial(self.restart, self.programs)
+        open_files = partial(Files, places, restart, rules.ignore) if places else None
+        self.stores = stack.enter_context(Stores(found, [files], open_files))
+        self.noise = Noise(app, self.stores, self.programs)
         self.timers: set[str] = set()
         traffic.begin()
         for _ in range(_IDLE_LOOKS if self._has_worker else 0):
             time.sleep(_IDLE_S / _IDLE_LOOKS)
             self.timers |= {it.table for it in self.stores.read() if it.expires}
         self.idle = traffic.read() if self._has_worker else []
+        # Otherwise a recording would take each request that is logged for one that writes.
+        if self.stores.files and (self.stores.files.has_open_files or of_files(self.read())):
+            self.noise.at_rest()
+            self.stores.reset()
+
+    def forget_muted(self, runs: Iterable[list[Run]]) -> None:
+        """Take the files that are no longer judged out of earlier runs."""
+        if files := self.stores.files:
+            for some in runs:
+                some[:] = [replace(it, state=tuple(filterfalse(files.is_muted, it.state))) for it in some]
 
     def read(self) -> State:
         return tuple(it for it in self.stores.read() if it.table not in self.timers)

@@ -14,6 +14,7 @@ from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Re
 from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.comparison import Comparison, Match
 from crosswind.harness.explore.judgement.findings import clause, finding_of, leading
+from crosswind.harness.explore.judgement.noise import of_files
 from crosswind.harness.explore.judgement.replies import answered, http_calls, only_reads
 from crosswind.harness.explore.state import Change, Difference, State, differences
 from crosswind.harness.explore.state.differences import column_names
@@ -145,6 +146,12 @@ class Expected:
 
         Return whether the expectations have changed, so that the trial must be repeated.
         """
+        bench = self._bench
+        if of_files(bench.read()) and (
+            bench.noise.at_rest() | bench.noise.at_start(lambda: bench.restart(bench.programs))
+        ):
+            bench.forget_muted(self._runs.values())
+            return True
         if self._was_lacking:
             self._learn_serial()
             self._between, self._was_lacking = [*self._between_calls()], False
@@ -199,6 +206,7 @@ class Expected:
             if len(runs) >= times and (len(runs) >= 5 or not self._drifts(runs)):
                 break
             runs.append(self._bench.run(actions, self.case.start, is_end))
+            self._learn_noise(runs)
             if any(it.answer is Answer.NONE for it in runs[-1].replies):
                 limit = f"within timeout_s={self._bench.rules.timeout_s:g}"
                 raise NotJudged(
@@ -214,6 +222,14 @@ class Expected:
             } - usual
         self._expect_equal(actions, runs)
         self._learned[tuple(actions)] = actions
+
+    def _learn_noise(self, runs: Sequence[Run]) -> None:
+        noise = self._bench.noise
+        is_steady = len(runs) > 2 and len({tuple(it.status for it in run.replies) for run in runs}) == 1
+        if (of_files(runs[-1].state) and noise.at_rest()) or (
+            is_steady and noise.in_runs([it.state for it in runs])
+        ):
+            self._bench.forget_muted(self._runs.values())
 
     def _expect_equal(self, actions: Sequence[Action], runs: Sequence[Run]) -> None:
         """Raise NotJudged, with all the columns and replies that differ between the runs."""

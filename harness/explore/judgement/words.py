@@ -22,6 +22,7 @@ _SESSIONS = _words(r"sess|sessions?")
 _OF_A_SESSION = _words(r"expir\w*|token|key|sid|data|secret|payload|user_?agent")
 _LIMITS = _words(r"rate_?limit\w*|rate|rl|limiter|throttl\w*|token_?bucket")
 _LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|history")
+_BY_PRODUCTS = _words(r"logs?|caches?|tmp|temp|lock|pid|sess|sessions?")
 _AUDITS = _words(r"audit\w*|attempts")
 _AMOUNT = _words(r"amount|price|cents|cost|fee|quantity|qty|points|credits|hours")
 _ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
@@ -46,7 +47,13 @@ DRAWN = re.compile(
 
 def is_bookkeeping(fact: Fact) -> bool:
     only_counts = fact.kind == "update" and all(_ATTEMPTS.search(path) for path, _ in fact.values)
-    return only_counts or _is_log(fact) or _is_session(fact) or bool(_LIMITS.search(fact.table))
+    return (
+        only_counts
+        or _is_by_product(fact)
+        or _is_log(fact)
+        or _is_session(fact)
+        or bool(_LIMITS.search(fact.table))
+    )
 
 
 def guess(difference: Difference, columns: Sequence[str], *, has_other_work: bool, in_race: bool) -> str:
@@ -66,6 +73,7 @@ def guess(difference: Difference, columns: Sequence[str], *, has_other_work: boo
     }
     if has_other_work:
         guesses |= {
+            "it looks like a log, a cache or a temporary file": _is_by_product(fact),
             "it looks like a rate limit": _LIMITS.search(fact.table)
             and (fact.change.expires or "bucket" in fact.table),
             "it looks like a log, which tells of each attempt": (is_surplus or is_raced) and _is_log(fact),
@@ -112,6 +120,10 @@ def only_delete(requests: Sequence[str], facts: Sequence[Fact]) -> bool:
 
 def _has_amount(fact: Fact) -> bool:
     return any(value and _AMOUNT.search(name) for name, value in (fact.change.new or {}).items())
+
+
+def _is_by_product(fact: Fact) -> bool:
+    return fact.change.store == "file" and bool(_BY_PRODUCTS.search(f"{fact.table} {fact.change.key}"))
 
 
 def _is_log(fact: Fact) -> bool:

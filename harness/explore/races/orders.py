@@ -22,6 +22,7 @@ from random import Random
 
 from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.schedule import MOST_POLLS, NAMES, POLLING_S, Choice
+from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Point
@@ -34,6 +35,9 @@ SAMPLES = 30
 _SAMPLED = (
     "a statement that reads and writes is not atomic, and whether two overlap is up to the server;"
     f" releasing them at once {SAMPLES} times is only a sample"
+)
+_OF_FILES = (
+    f"no proxy stands before files and SQLite; sending the requests at once {SAMPLES} times is only a sample"
 )
 # Of a retry with up to so many further requests, the others go on after each. Of a longer one, before the last few.
 _FEW_POLLS, _LAST_POLLS = 10, 3
@@ -92,6 +96,7 @@ class Orders:
     """The queue of untried orders. Each order is added to the coverage account as soon as it is discovered.
 
     by_rounds: whether likely orders go before those with fewer switches. draws: shuffles the rounds after the first
+    has_files: whether the actors change files, which they may do after any step
     """
 
     def __init__(
@@ -102,7 +107,9 @@ class Orders:
         *,
         by_rounds: bool = False,
         draws: Random | None = None,
+        has_files: bool = False,
     ) -> None:
+        self._has_files = has_files
         self._by_rounds, self._draws = by_rounds, draws
         self._most, self._account, self.fault = most_switches, account, fault
         self._unit = FAULTS if fault else ORDERS
@@ -163,7 +170,7 @@ class Orders:
         if not choices:
             return
         if AT_ONCE in order.beginning:
-            self._account.leave_out(ORDERS, order, _SAMPLED)
+            self._account.leave_out(ORDERS, order, _OF_FILES if self._has_files else _SAMPLED)
         elif choices[order.at].is_endless:
             self._note_endless(choices[order.at])
         else:
@@ -210,7 +217,8 @@ class Orders:
             for mark, cost, steps, turn in self._marked(choices, at, seen):
                 rank = order.rank + _RANKS[mark]
                 switches = max(spent[at] + cost, int(mark == AT_ONCE))
-                self._add(Order(switches, rank, next(self._numbers), steps, len(steps), turn))
+                new = Order(switches, rank, next(self._numbers), steps, len(steps), turn)
+                self._add(replace(new, is_likely=self._has_files and mark == AT_ONCE and not at))
             if order.actor and at == order.at:  # the trial that it branches from has added the other actors
                 continue
             if choice.poll and choice.poll[1:] not in self._endless and _lets_others_go(choices, at):
@@ -253,7 +261,9 @@ class Orders:
             yield SLOW, choice.switches + 1, seen[:at], choice.actor + SLOW
         # The step at which each other actor is held. It may come much later in this order.
         held = {it.actor: it for it in reversed(choices[at + 1 :])}
-        for other in (it for it in held.values() if not self.fault and _may_overlap(choice, it)):
+        for other in (
+            it for it in held.values() if not self.fault and _may_overlap(choice, it, self._has_files)
+        ):
             pair = frozenset((it.actor, it.label, _nth_write(choices, it)) for it in (choice, other))
             if pair not in self._paired:
                 self._paired.add(pair)
@@ -313,13 +323,19 @@ def _lets_others_go(choices: Sequence[Choice], at: int) -> bool:
     return choice.actor != before.actor and not was_kept
 
 
-def _may_overlap(first: Choice, second: Choice) -> bool:
+def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
     """Tell whether two steps are writes of different actors whose overlap may differ from both serial orders."""
     if not (
         first.request and second.request and second.is_request and second.actor in first.ready + first.alike
     ):
         return False
     a, b = first.request.facts, second.request.facts
+    if (
+        has_files
+        and first.actor != second.actor
+        and (first.label == second.label or a["source"] == b["source"] == CLIENT)
+    ):
+        return True
     is_pair = (
         first.actor != second.actor and a["target"] == b["target"] and a["autocommits"] and b["autocommits"]
     )

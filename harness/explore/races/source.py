@@ -72,12 +72,15 @@ class RaceSource:
         faults: Selection | None = None,
         *,
         ends_at_failure: bool,
+        has_files: bool = False,
     ) -> None:
         self._runner, self._result, self._progress, self._options = runner, result, progress, options
         self._faults, self._ends_at_failure = faults, ends_at_failure
         self._single = single_trial(options.trial)
         account, draws = Account() if self._single else result.account, options.draws(result.scenario)
-        self._orders = Orders(options.switches, account, by_rounds=not ends_at_failure, draws=draws)
+        self._orders = Orders(
+            options.switches, account, by_rounds=not ends_at_failure, draws=draws, has_files=has_files
+        )
         self._with_faults: deque[Plan] = deque()
         # {(a fault, the turns until it hit): the orders that go on from there}
         self._recoveries: dict[tuple[Point | None, tuple[str, ...]], Orders] = {}

@@ -6,7 +6,7 @@ import hashlib
 import re
 import signal
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -20,6 +20,7 @@ from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.state import mongodb, mysql, postgres, redis, s3
 from crosswind.harness.explore.state.exchanges import Exchanges
+from crosswind.harness.explore.state.file_store import Files
 from crosswind.harness.explore.state.files import Calls, Folder
 from crosswind.harness.explore.state.tracker import (
     Delta,
@@ -164,10 +165,18 @@ class Stores:
     """A context manager that tracks changes to data stores. Only one instance may track a store at a time.
 
     folders: directories that are reset with the stores, but are not included in a state
+    files:   opens the tracker of the application's files
     gaps:    data that cannot be read or reset. notes: other remarks for the user. Both grow while tracking
     """
 
-    def __init__(self, stores: Sequence[Store], folders: Iterable[Path] = ()) -> None:
+    def __init__(
+        self,
+        stores: Sequence[Store],
+        folders: Iterable[Path] = (),
+        files: Callable[[Remarks], Files] | None = None,
+    ) -> None:
+        self._open_files = files
+        self.files: Files | None = None
         self._stores, self._folders, self._remarks = stores, [*folders], Remarks()
         self._trackers: list[tuple[str, Tracker]] = []
         self._ids: dict[str, set[str]] = defaultdict(set)
@@ -181,6 +190,9 @@ class Stores:
                 with _named(store.name):
                     self._trackers += [(store.name, it) for it in self._open(store)]
             self._trackers += [(it.name, Folder(it)) for it in self._folders]
+            if self._open_files:
+                self.files = self._open_files(self._remarks)
+                self._trackers.append(("the files", self.files))
         except BaseException:
             self.__exit__()
             raise

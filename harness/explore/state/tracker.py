@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, Protocol, runtime_checkable
 
-Kind = Literal["postgres", "mysql", "redis", "stub", "smtp", "mongodb", "s3", "exchanges"]
+Kind = Literal["postgres", "mysql", "sqlite", "redis", "stub", "smtp", "mongodb", "s3", "exchanges"]
 Row = Mapping[str, Any]
 # {(table, a row in the tracker's own exact spelling): the copies gained, or lost if negative}
 Delta = dict[tuple[str, Any], int]

@@ -70,7 +70,7 @@ def test_default_addresses_lead_to_the_roles_and_changed_files_are_named(machine
     toml = f'prepare = "redis-cli flushall; cat built > ~/notes"\n{APP}'
     write(app, {"work.py": work, "setup.sh": "redis-cli flushall; echo > built", "app.toml": toml})
     output = beside_servers(app, f"{EXPLORE} --only='api -> db.*SET'", MACHINES[machine])
-    assert "exit 0 keys mine mine." in output and "(yours are intact): photos/a\n" in output, output
+    assert "exit 0 keys mine mine." in output and "it changes db:sold, photos/a\n" in output, output
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_the_project_gets_only_the_new_files_of_the_recorded_command(machine, ap
     output = beside_servers(
         app, "crosswind explore app.toml 'POST /' --faults=lose-reply -- ./tool", MACHINES[machine]
     )
-    assert "exit 0 keys mine mine once." in output and "(yours are intact): upload\n" in output, output
+    assert "exit 0 keys mine mine once." in output and "it changes *, db:sold\n" in output, output
     assert {it.name for it in {*app.iterdir()} - before} == {"out", "reports"}
     assert (app / "out/report").read_text() == "ok\n"
     assert not (app / "lib/new").exists() and not (app / "env/more").exists()

@@ -38,7 +38,6 @@ GOOD = DB + API + 'commands.pay = "curl $URL"\n'
         (GOOD + "quiet_s = nan", "", "quiet_s: expected a number of seconds"),
         (GOOD + 'ignore = "("', "", "ignore: '(' has an error"),
         (GOOD + 'restart = ["db"]', "", "restart: 'db' is not a role with `run`; choose from: api"),
-        (API, "", "no role is a store"),
         (DB + API, "", "commands: missing"),
         (
             GOOD.replace('"postgres"', '{ store = "postgres", dump = "no.sql" }'),

@@ -1,0 +1,1 @@
+"""Reads and resets the files that programs change, in a private view or in containers."""

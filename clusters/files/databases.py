@@ -1,0 +1,85 @@
+"""Reads, compares and resets SQLite databases. It goes through SQLite, so programs may keep them open."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+HEADER, JOURNALS = b"SQLite format 3\0", ("-wal", "-shm", "-journal")
+_PATIENCE_S = 2.0
+
+
+def _open(path: Path) -> closing[sqlite3.Connection]:
+    return closing(sqlite3.connect(f"file:{quote(bytes(path))}?mode=rw", _PATIENCE_S, uri=True))
+
+
+def image_of(path: Path) -> bytes:
+    """Return the committed pages of a database. Raises sqlite3.Error."""
+    with _open(path) as database:
+        database.execute("BEGIN")
+        database.execute("SELECT count(*) FROM sqlite_master")
+        image = bytearray(database.serialize())
+    # These count changes, also those of a reset, and tell the version of the last writer.
+    for at in (24, 40, 92, 96):
+        image[at : at + 4] = bytes(4)
+    return bytes(image)
+
+
+def restore(path: Path, image: bytes) -> None:
+    """Give an existing database these pages. Raises sqlite3.Error, also if a transaction stays open."""
+
+    def give_up(status: int, left: int, total: int) -> None:
+        if status in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+            raise sqlite3.OperationalError("a transaction stays open")
+
+    with closing(sqlite3.connect(":memory:")) as source, _open(path) as database:
+        _attach(source, "wanted", image)
+        database.execute("PRAGMA synchronous = OFF")
+        source.backup(database, name="wanted", progress=give_up)
+
+
+def _attach(link: sqlite3.Connection, name: str, image: bytes) -> None:
+    link.execute(f"ATTACH ':memory:' AS {name}")
+    if image:  # a database in memory cannot be in WAL mode
+        link.deserialize(image[:18] + b"\1\1" + image[20:], name=name)
+
+
+def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], list[tuple[dict[str, Any], int]]]]:
+    """Yield each table that differs, with its key and the rows that it has gained or lost. Raises sqlite3.Error."""
+    with closing(sqlite3.connect(":memory:")) as link:
+        link.text_factory = lambda text: text.decode(errors="backslashreplace")
+        tables: dict[str, dict[str, list[tuple[str, int]]]] = {}
+        for side, image in (("old", old), ("new", new)):
+            _attach(link, side, image)
+            for _, name, kind, *_ in link.execute(f"PRAGMA {side}.table_list").fetchall():
+                # The pages of a search index depend on the order of its writes. Its content does not.
+                is_data = kind == "table" or (kind == "shadow" and name.endswith("_content"))
+                if is_data and not name.startswith("sqlite_"):
+                    columns = link.execute("SELECT name, pk FROM pragma_table_info(?, ?)", (name, side))
+                    tables.setdefault(name, {})[side] = columns.fetchall()
+        for name, sides in tables.items():
+            rows, key = Counter[tuple[tuple[str, Any], ...]](), []
+            for side, of_side in sides.items():
+                names, key = [it for it, _ in of_side], [it for it, place in of_side if place]
+                listed = ", ".join(f"{_quoted(it)} COLLATE BINARY" for it in names)
+                other = "new" if side == "old" else "old"
+                compared = (side, other) if sides.get(other) == of_side else (side,)
+                # The rowid keeps equal rows of a table without a key apart.
+                selects = (
+                    f"SELECT {listed}{'' if key else ', _rowid_'} FROM {it}.{_quoted(name)}"
+                    for it in compared
+                )
+                for row in link.execute(" EXCEPT ".join(selects)):
+                    values = (f"\\x{it.hex()}" if isinstance(it, bytes) else it for it in row)
+                    rows[tuple(zip(names, values, strict=False))] += 1 if side == "new" else -1
+            if changed := [(dict(row), count) for row, count in rows.items() if count]:
+                yield name, key, changed
+
+
+def _quoted(name: str) -> str:
+    return '"' + name.replace('"', '""') + '"'

@@ -1,0 +1,115 @@
+"""The process that reads and resets files. It answers each line of JSON, [method, arguments…], with one line.
+
+It is a process of its own, because it takes the programs' root folders. For containers, it runs in the side container.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import signal
+import sqlite3
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.files import databases
+from crosswind.clusters.files.contents import Contents
+from crosswind.clusters.files.tree import Place, Tree, Version
+from crosswind.clusters.machine import namespaces, process_tree
+
+_MOST_TEXT_BYTES = 2**23
+
+
+class Keeper:
+    def __init__(self) -> None:
+        self._contents, self._trees = Contents(), dict[str, Tree]()
+        self._engine = ""
+
+    def open_view(self, name: str, tree: str, root: str, users: str) -> bool:
+        """Track a private view, and return `has_open_files`. users: its user namespace, if it has one"""
+        descriptor = None if root == tree else os.open(root, os.O_PATH)
+        if users:
+            namespaces.join(users)
+        return self._open(name, Place(tree, [""], descriptor))
+
+    def open_volume(self, name: str, pid: int, source: str) -> bool:
+        """Track a volume of the container with this pid. source: its folder as the engine sees it"""
+        descriptor = os.open(self._engine_root(pid) + source, os.O_PATH)
+        return self._open(name, Place(f"/proc/self/fd/{descriptor}", (), descriptor))
+
+    def open_container(self, name: str, pid: int, layers: Mapping[str, str]) -> bool:
+        """Track a container's own layer. layers: the engine's account of them, which containerd does not give"""
+        root = os.open(f"/proc/{pid}/root", os.O_PATH)
+        mounts = Path(f"/proc/{pid}/mountinfo").read_text()
+        found = re.search(r"(?m)^(?:\S+ ){4}/ .* overlay .*lowerdir=([^,]+),upperdir=([^,]+)", mounts)
+        if not found:
+            raise OSError("the engine does not use overlays")
+        engine = self._engine_root(pid)
+        lowers = [engine + it for it in layers.get("LowerDir", found[1]).split(":")]
+        for lower in lowers:
+            Path(lower).stat()
+        return self._open(name, Place(engine + layers.get("UpperDir", found[2]), lowers, root))
+
+    def _engine_root(self, pid: int) -> str:
+        """Return the root folder of a container's parent process, which has the engine's paths."""
+        if not self._engine:
+            root = os.open(f"/proc/{process_tree.table()[pid].parent}/root", os.O_PATH)
+            self._engine = f"/proc/self/fd/{root}"
+        return self._engine
+
+    def _open(self, name: str, place: Place) -> bool:
+        if name in self._trees:
+            self._trees[name].move(place)
+        else:
+            self._trees[name] = Tree(place, self._contents)
+        return self._trees[name].has_open_files
+
+    def look(self, thoroughly: bool) -> tuple[list[object], list[object]]:
+        """Return (tree, path, first version, version now) of the changed files, and (tree, path, why) of gaps."""
+        changed, gaps = list[object](), list[object]()
+        for name, tree in self._trees.items():
+            tree.look(thoroughly=thoroughly)
+            versions = ((path, tree.original(path), now) for path, now in tree.changed.items())
+            changed += [(name, *it) for it in versions if it[1] != it[2] and it[0] not in tree.unreadable]
+            gaps += [(name, *it) for it in tree.unreadable.items()]
+        return changed, gaps
+
+    def restore(self, name: str, wanted: Mapping[str, Any]) -> list[str]:
+        return self._trees[name].restore({path: it and Version(*it) for path, it in wanted.items()})
+
+    def old_folder(self, name: str, path: str) -> str:
+        return self._trees[name].old_folder(path)
+
+    def text(self, digest: str) -> tuple[str | None, int]:
+        """Return a content if it is a text, and its size."""
+        if (size := self._contents.size(digest)) <= _MOST_TEXT_BYTES:
+            with contextlib.suppress(UnicodeError):
+                # A program that has kept its offset over a reset leaves a hole.
+                text = re.sub(r"(?m)^\0+(?=[^\0])", "", self._contents.read(digest).decode())
+                return None if "\0" in text else text, size
+        return None, size
+
+    def tables(self, old: str, new: str) -> list[object]:
+        return [*databases.differences(*(self._contents.read(it) if it else b"" for it in (old, new)))]
+
+
+def main() -> None:
+    signal.signal(
+        signal.SIGIO, signal.SIG_IGN
+    )  # it tells that a program wants a file on which we have a lease
+    keeper = Keeper()
+    for line in sys.stdin:
+        method, *arguments = json.loads(line)
+        try:
+            reply = {"result": vars(Keeper)[method](keeper, *arguments)}
+        except (OSError, sqlite3.Error) as error:
+            reply = {"error": str(error)}
+        print(json.dumps(reply), flush=True)
+
+
+if __name__ == "__main__":
+    main()

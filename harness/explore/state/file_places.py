@@ -1,0 +1,103 @@
+"""Where an application's files are: in the private view of an app.toml, or in containers and their volumes."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+from typing import Protocol, runtime_checkable
+
+from crosswind.clusters.confinement.client import Sandbox
+from crosswind.clusters.confinement.folders import real
+from crosswind.clusters.user.backends.stack import StackCluster
+from crosswind.harness.scripted import App
+from crosswind.system.description import Description
+
+_KEEPER = "crosswind.clusters.files.keeper"
+
+
+class Places(Protocol):
+    def command(self) -> list[str]:
+        """Return the command that starts the keeper (clusters/files/keeper.py)."""
+
+    def openings(self) -> Iterator[list[object]]:
+        """Yield the keeper's requests for the trees that are new or have moved."""
+
+    def name(self, tree: str, path: str) -> str:
+        """Return what the user calls a path."""
+
+    def of_commands(self) -> Collection[Path]:
+        """Return the paths that the test's own commands have written."""
+
+
+@runtime_checkable
+class HasView(Protocol):
+    private_view: Callable[[App], Places] | None
+
+
+def places_of(app: App) -> Places | None:
+    """Return where the files are, or None if the programs work on the user's own, which must never be reset."""
+    cluster, system = app._session.cluster, Description.of(app.system).source
+    if isinstance(cluster, StackCluster):
+        return InContainers(app, cluster)
+    return system.private_view(app) if isinstance(system, HasView) and system.private_view else None
+
+
+class InView:
+    """The files of a sandbox. here: the folder of the app.toml"""
+
+    def __init__(self, sandbox: Sandbox, here: Path) -> None:
+        self._sandbox, self._here, self._is_open = sandbox, here, False
+
+    def command(self) -> list[str]:
+        return [sys.executable, "-m", _KEEPER]
+
+    def openings(self) -> Iterator[list[object]]:
+        if not self._is_open:
+            self._is_open, view = True, self._sandbox.view
+            yield ["open_view", "the view", str(view.tree), str(view.root), self._sandbox.users]
+
+    def name(self, tree: str, path: str) -> str:
+        for folder, short in ((self._here, ""), (real("~"), "~")):
+            if Path(path).is_relative_to(folder):
+                return str(short / Path(path).relative_to(folder))
+        return path
+
+    def of_commands(self) -> Collection[Path]:
+        return self._sandbox.written()
+
+
+class InContainers:
+    """The files of all services that are no stores. A volume is named after its first mount."""
+
+    def __init__(self, app: App, cluster: StackCluster) -> None:
+        self._app, self._cluster = app, cluster
+        self._starts: dict[str, int] = {}
+        self._volumes: set[str] = set()
+
+    def command(self) -> list[str]:
+        return self._cluster.side_command(_KEEPER)
+
+    def openings(self) -> Iterator[list[object]]:
+        # The stores come first, so that their volumes are left alone wherever else they are mounted.
+        for node in sorted(self._cluster.nodes, key=self._cluster.is_store, reverse=True):
+            if self._starts.get(node) == (starts := self._cluster.starts.get(node, 0)):
+                continue
+            facts = self._app._session.loop.do(self._cluster.inspect(node))
+            if not (pid := facts["State"]["Pid"]):
+                continue
+            self._starts[node] = starts
+            volumes = [it for it in facts["Mounts"] if it["Type"] == "volume" and it["RW"]]
+            volumes = [it for it in volumes if it["Name"] not in self._volumes]
+            self._volumes.update(it["Name"] for it in volumes)
+            if not self._cluster.is_store(node):
+                yield ["open_container", f"{node}:", pid, (facts.get("GraphDriver") or {}).get("Data") or {}]
+                yield from (
+                    ["open_volume", f"{node}:{it['Destination']}", pid, it["Source"]] for it in volumes
+                )
+
+    def name(self, tree: str, path: str) -> str:
+        return tree + path
+
+    def of_commands(self) -> Collection[Path]:
+        return ()

@@ -1,0 +1,177 @@
+"""Tracks the files that an application changes, and the SQLite databases among them."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import subprocess
+from collections.abc import Callable, Collection, Iterator, Sequence
+from functools import cache, lru_cache
+from pathlib import Path
+from typing import Any
+
+from crosswind.clusters.files.tree import Version
+from crosswind.clusters.machine.supervisor_client import python_env
+from crosswind.harness.explore.state import file_rows
+from crosswind.harness.explore.state.file_places import Places
+from crosswind.harness.explore.state.masks import without_tokens
+from crosswind.harness.explore.state.tracker import Change, Delta, Remarks, Row, StoreError
+
+# A tree of the keeper, and a path in it.
+_File = tuple[str, str]
+
+
+class Files:
+    """A tracker whose delta counts whole versions of files: {(tree, (path, version)): 1 or -1}.
+
+    restart: restarts the programs. ignore: regular expressions for the tables that are left alone
+    has_open_files: whether a program had a file open for writing at the start, as it has a log
+    """
+
+    def __init__(
+        self, places: Places, restart: Callable[[], None], ignore: Sequence[str], remarks: Remarks
+    ) -> None:
+        self._places, self._remarks, self._restart, self._ignore = places, remarks, restart, ignore
+        self._originals: dict[_File, Version | None] = {}
+        self._muted: set[tuple[str, str]] = set()
+        self._row_of, self._changes_of = cache(self._find_row), lru_cache(4096)(self._compare)
+        self.has_open_files = False
+        self._keeper = subprocess.Popen(
+            places.command(),
+            env=python_env(os.environ),
+            cwd="/",
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+        )
+        self._follow()
+
+    def _ask(self, *request: object) -> Any:
+        assert self._keeper.stdin and self._keeper.stdout and self._keeper.stderr
+        print(json.dumps(request), file=self._keeper.stdin, flush=True)
+        if not (line := self._keeper.stdout.readline()):
+            raise StoreError(
+                self._keeper.stderr.read().strip().rpartition("\n")[2] or "their process has ended"
+            )
+        if "error" in (reply := json.loads(line)):
+            raise StoreError(reply["error"])
+        return reply["result"]
+
+    def _follow(self) -> None:
+        for request in self._places.openings():
+            try:
+                self.has_open_files |= self._ask(*request)
+            except StoreError as error:
+                self._remarks.gap(
+                    f"the files of {str(request[1]).rstrip(':')} are neither read nor reset: {error}"
+                )
+
+    def _look(self, *, thoroughly: bool = False) -> dict[_File, Version | None]:
+        self._follow()
+        changed, gaps = self._ask("look", thoroughly)
+        for tree, path, why in gaps:
+            if not any(re.search(it, self._name(tree, path)) for it in self._ignore):
+                self._remarks.gap(f"`{self._name(tree, path)}` is neither read nor reset: {why}")
+        self._originals |= {(tree, path): old and Version(*old) for tree, path, old, _ in changed}
+        now = {(tree, path): new and Version(*new) for tree, path, _, new in changed}
+        return {file: it for file, it in now.items() if not self._is_left_alone(file)}
+
+    def delta(self) -> Delta:
+        return {
+            (tree, (path, version)): count
+            for (tree, path), now in self._look().items()
+            for version, count in ((self._originals[tree, path], -1), (now, 1))
+        }
+
+    def verify(self) -> list[str]:
+        """Search all files, since the kernel does not report each change. Those found are looked at from now on."""
+        self._look()
+        known = {*self._originals}
+        return sorted({self._row_of(it)[0] for it in self._look(thoroughly=True).keys() - known})
+
+    def restore(self, wanted: Delta) -> None:
+        targets = {(tree, path): version for (tree, (path, version)), count in wanted.items() if count > 0}
+        for is_last in (False, True):
+            versions = {it: self._originals[it] for it in self._look()} | targets
+            trees: dict[str, dict[str, Version | None]] = {}
+            for (tree, path), version in versions.items():
+                if not self._is_left_alone((tree, path)):
+                    trees.setdefault(tree, {})[path] = version
+            held = [
+                self._name(tree, it)
+                for tree, paths in trees.items()
+                for it in self._ask("restore", tree, paths)
+            ]
+            if not held:
+                return
+            if is_last:
+                raise StoreError(f"`{held[0]}` stays locked, even after a restart of the programs")
+            self._remarks.note(
+                f"a program held on to `{held[0]}`, so the programs were restarted for a reset"
+            )
+            self._restart()
+
+    def changes(self, delta: Delta) -> Iterator[Change]:
+        if len(delta) == 1:  # one version says nothing without the other
+            return
+        sides: dict[_File, list[Version | None]] = {}
+        for (tree, (path, version)), count in delta.items():
+            sides.setdefault((tree, path), [None, None])[count > 0] = version
+        written = self._places.of_commands() if sides else ()
+        for file, (old, new) in sides.items():
+            is_of_commands = any(it in written for it in (Path(file[1]), *Path(file[1]).parents))
+            if is_of_commands and not any(it and it.kind == "sqlite" for it in (old, new)):
+                self._remarks.note(
+                    f"what the commands write to `{self._row_of(file)[0]}` is reset, but not judged"
+                )
+            elif not self._is_left_alone(file):
+                yield from self._changes_of(file, old, new)
+
+    def mute(self, changes: Collection[Change], reason: str) -> None:
+        """Neither judge nor reset the files of these changes from now on."""
+        self._muted |= {(it.table, it.key) for it in changes}
+        names = sorted(
+            {f"`{it.table.rpartition('*')[0] + it.key if it.key else it.table}`" for it in changes}
+        )
+        if names:
+            more = f" and {len(names) - 5:,} more" if names[5:] else ""
+            self._remarks.note(f"neither judged nor reset, since {reason}: {', '.join(names[:5])}{more}")
+
+    def is_muted(self, change: Change) -> bool:
+        return (change.table, change.key) in self._muted
+
+    def _is_left_alone(self, file: _File) -> bool:
+        return self._row_of(file) in self._muted
+
+    def _name(self, tree: str, path: str) -> str:
+        return os.fsencode(self._places.name(tree, path)).decode(errors="backslashreplace")
+
+    def _find_row(self, file: _File) -> tuple[str, str]:
+        folder = self._name(file[0], self._ask("old_folder", *file))
+        return file_rows.table_of(self._name(*file), folder, is_old=bool(self._originals[file]))
+
+    def _compare(self, file: _File, old: Version | None, new: Version | None) -> list[Change]:
+        images = [it.digest if it and it.kind == "sqlite" else "" for it in (old, new)]
+        if any(images):
+            name, tables = without_tokens(self._name(*file)), self._ask("tables", *images)
+            return [it for table, *rows in tables for it in file_rows.of_table(f"{name}:{table}", *rows)]
+        changes = [*file_rows.of_file(*self._row_of(file), self._content(old), self._content(new))]
+        if any(re.search(it, self._name(*file)) for it in self._ignore):
+            self._muted.add(self._row_of(file))
+            self._remarks.note(
+                f"what `ignore` names of `{self._row_of(file)[0]}` is neither judged nor reset"
+            )
+            return []
+        return changes
+
+    def _content(self, version: Version | None) -> Row | None:
+        if not version:
+            return None
+        text, size = self._ask("text", version.digest)
+        return {"text": text, "bytes": size, "digest": version.digest}
+
+    def close(self) -> None:
+        self._keeper.communicate()

@@ -1,0 +1,118 @@
+"""Files and SQLite as stores: in the view of an app.toml, and in containers."""
+
+import json
+import re
+import shlex
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from crosswind.harness.explore.state.file_places import InView
+from crosswind.harness.explore.state.file_store import Files
+from crosswind.harness.explore.state.tracker import Remarks
+from tests.clusters.confinement.machines import MACHINES
+from tests.clusters.confinement.test_sandbox import confine, contents, write  # noqa: F401
+from tests.harness.explore.appfile.test_command import run
+from tests.systems.compose.images import stand_in
+
+LONG = pytest.mark.long
+COMMANDS = "".join(f'commands.{it} = "curl -sS -X POST $URL/{it}"\n' for it in ("sell", "upload"))
+
+
+def make_database(path):
+    with closing(sqlite3.connect(path)) as db:
+        db.executescript("""PRAGMA journal_mode = WAL; CREATE TABLE sales (id INTEGER PRIMARY KEY, item);
+            CREATE TABLE stock (item PRIMARY KEY, n); INSERT INTO stock VALUES ('lamp', 50)""")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confine", ["overlay", "copy"], indirect=True)
+def test_each_change_is_a_row_and_is_undone(confine, tmp_path):  # noqa: F811
+    app = tmp_path / "mine/app"
+    write(app, {"old/a": "1", "moved/b": "2", "ledger": "x\n", "count": "5\n"})
+    make_database(app / "db")
+    before, (sandbox, shell), remarks = contents(app), confine(), Remarks()
+    shell("mkdir many; touch many/{1..300}; echo made > many/7")
+    sql = "$PYTHON -c \"import sqlite3; db = sqlite3.connect('db'); print(*db.execute('{}')); db.commit()\""
+    show = f"grep -r '' --exclude='db*' . | sort; {sql.format('SELECT * FROM stock')}"
+    start = shell(show)
+    with closing(Files(InView(sandbox, app), pytest.fail, (), remarks)) as files:
+        shell("rm -r old; mv moved new; echo x >> ledger; echo 6 > count; echo other > many/7; touch kept")
+        shell(sql.format("UPDATE stock SET n = 49"))
+        delta, end = files.delta(), shell(show)
+        assert {it.table: it.new for it in files.changes(delta)} == {
+            "old/a": None,
+            "moved/b": None,
+            "*": {"name": "new/b", "text": "2"},
+            "ledger": {"line": "x"},
+            "count": {"text": "6\n"},
+            "many/7": {"text": "other\n"},
+            "db:stock": {"item": "lamp", "n": 49},
+        }
+        for wanted, shown in (({}, start), (delta, end), ({}, start)):
+            files.restore(wanted)
+            assert (files.delta(), shell(show)) == (wanted, shown)
+        assert not files.verify() and not remarks.gaps
+    assert contents(app) == before
+
+
+@pytest.fixture
+def app(tmp_path):
+    write(tmp_path, {"app/.data/first.png": "mine"})
+    shutil.copy(Path(__file__).with_name("filing.py"), tmp_path / "app")
+    make_database(tmp_path / "app/shop.bin")
+    before = contents(tmp_path / "app")
+    yield tmp_path / "app"
+    assert before.items() <= contents(tmp_path / "app").items()
+
+
+def explore(app, toml, arguments, *, is_fixed, machine=()):
+    """Return the names of the findings, and the output."""
+    write(app, {"app.toml": COMMANDS + toml})
+    variables = f"FIXED={'yes' if is_fixed else 'no'} HOME={app.parent}"
+    code, output = run(f"{variables} {shlex.join(machine)} crosswind explore app.toml {arguments}", app)
+    assert code == int(not is_fixed), output
+    return sorted(re.findall(r"Name: +(.*)", output)), output
+
+
+API = 'roles.api = { port = 18044, run = "$PYTHON filing.py" }'
+
+
+@pytest.mark.systems
+@pytest.mark.parametrize(
+    ("machine", "is_fixed"),
+    [("overlay-user", False), pytest.param("copy-user", False, marks=LONG), ("overlay", True)],
+)
+def test_a_lost_update_in_an_open_database(machine, is_fixed, app):
+    names, output = explore(app, API, "sell+sell -x", is_fixed=is_fixed, machine=MACHINES[machine])
+    assert names == ([] if is_fixed else ["serial:sell+sell:shop.bin:stock"]), output
+    assert "any request: `pulse`" in output and "for nothing: `trail`" in output, output
+    assert not is_fixed or "only a sample" in output
+
+
+@pytest.mark.systems
+@pytest.mark.parametrize("is_fixed", [False, True])
+def test_a_retry_stores_an_upload_twice(is_fixed, app):
+    arguments = "upload --faults=lose-reply --only='SET ->'"
+    names, output = explore(app, f'roles.cache = "redis"\n{API}', arguments, is_fixed=is_fixed)
+    assert names == ([] if is_fixed else ["acknowledged:upload:.data/*.png:doubled"]), output
+
+
+@pytest.mark.docker(images=False)
+@pytest.mark.parametrize("is_fixed", [False, pytest.param(True, marks=LONG)])
+def test_a_mount_and_the_layer_of_a_container(is_fixed, app):
+    api = {
+        "image": stand_in("python"),
+        "command": "python3 filing.py",
+        "working_dir": "/app",
+        "expose": [18044],
+    }
+    api |= {"volumes": [".:/app"], "environment": ["FIXED", "CACHE=cache:6379", "DATA=/etc/photos"]}
+    write(app, {"compose.yml": json.dumps({"services": {"api": api, "cache": {"image": stand_in("redis")}}})})
+    arguments = "upload sell+sell --faults=lose-reply,crash --only='SET ->'"
+    names, output = explore(app, 'compose = "compose.yml"', arguments, is_fixed=is_fixed)
+    found = ["acknowledged:upload:api:/etc/photos/*.png:doubled", "serial:sell+sell:api:/app/shop.bin:stock"]
+    assert names == ([] if is_fixed else found) and "each start: `api:/app/running`" in output, output
