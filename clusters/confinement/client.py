@@ -69,7 +69,7 @@ class Sandbox:
     def command(self, command: Sequence[object], policy: Policy) -> list[str]:
         """Return a command that runs the given one confined. That one must first change its directory."""
         launcher = [sys.executable, "-I", "-S", enter.__file__, self._directory, json.dumps(asdict(policy))]
-        return [*launcher, *(self.view.text(str(it)) for it in command)]
+        return [*launcher, *(self.view.text(str(it)) if policy.has_view else str(it) for it in command)]
 
     def run(
         self,

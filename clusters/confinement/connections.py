@@ -42,6 +42,7 @@ class Policy:
     may_reach:   hosts, "host:port" and paths of sockets
     downloads:   whether it may call web servers of other machines, and the package indexes of its environment
     is_recorded: whether it runs only once. Then nothing is refused
+    has_view:    False for a store, which has its own folder, and whose connections alone are decided
     notes_writes: whether the files that it writes are noted
     """
 
@@ -51,6 +52,7 @@ class Policy:
     downloads: bool = False
     is_recorded: bool = False
     notes_writes: bool = False
+    has_view: bool = True
 
 
 def indexes(settings: Collection[str]) -> list[str]:

@@ -129,12 +129,14 @@ class Warden:
             tracer.trace(struct.unpack("i8x", peer.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0])
             peer.send(b".")
         else:
-            held: dict[int, int | None] = dict.fromkeys([enter.CONNECT, *(CHANGES if is_copy else ())])
+            held: dict[int, int | None] = dict.fromkeys(
+                [enter.CONNECT, *(CHANGES if is_copy and policy.has_view else ())]
+            )
             if policy.notes_writes:
                 held |= {number: it.flags for number, it in WRITES.items()}
             self._held.update(held)
             how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else [*held.items()]}
-            socket.send_fds(peer, [json.dumps(how).encode()], self._handles)
+            socket.send_fds(peer, [json.dumps(how).encode()], self._handles if policy.has_view else [])
 
     def _execute(self, request: Facts, streams: list[int]) -> NoReturn:
         try:

@@ -133,11 +133,11 @@ class Confinement:
             if name in addresses and (port := file.services[name].port):
                 leads[port] = addresses[name]
         for name, store in reversed(file.stores.items()):
-            if store.store in _USUAL:
+            if name in addresses and store.store in _USUAL:
                 (port, names), address = _USUAL[store.store], addresses[name]
                 # A client that is given only a host takes its port from PGPORT or MYSQL_TCP_PORT.
                 leads |= dict.fromkeys((port, *names, address.port, f".s.PGSQL.{address.port}"), address)
-        caller = role if role in file.services else CLIENT
+        caller = role if role in file.roles else CLIENT
         allowed = self.may_reach(caller)
         if file.compose:
             allowed += [*_ENGINES, *os.environ.get("DOCKER_HOST", "").split("://")[1:]]
@@ -149,6 +149,7 @@ class Confinement:
             [str(self._path(it)) if "/" in it and not it.startswith("@") else it for it in allowed],
             downloads=role != program,
             is_recorded=program == RECORDED,
+            has_view=role not in file.stores,
             # Without services, the commands are the application, and their files are its work.
             notes_writes=bool(file.services) and caller == CLIENT and program != PREPARE,
         )

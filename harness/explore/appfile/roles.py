@@ -7,8 +7,9 @@ import re
 import shlex
 import socket
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -22,6 +23,7 @@ from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRo
 from crosswind.harness.explore.appfile.urls import UNSET, inherited_urls, store_url
 from crosswind.system.interface import Address, Node, Start
 from crosswind.system.program import Program
+from crosswind.system.servers import MySQL, Postgres
 
 # These tools call their makers at each start, and each refused call would be a gap.
 _OFFLINE = {"npm_config_update_notifier": "false", "NEXT_TELEMETRY_DISABLED": "1", "CHECKPOINT_DISABLE": "1"}
@@ -38,11 +40,29 @@ def system(file: AppFile, url: str = "", confinement: Confinement | None = None)
         else _Service(file, confinement, name, role, url)
         for name, role in file.roles.items()
     }
+    for role in roles.values():
+        if confinement and isinstance(role, Postgres | MySQL):
+            vars(role)["start"] = partial(_start_confined, role.start, confinement)
     # The roles know the recorder's address, so the calls that it gets would be taken for theirs.
     harmless = [f"tcp:{url.rpartition(':')[2]}"] if url else []
     return SimpleNamespace(
         roles=roles, start_s=file.start_s, harmless=harmless, private_view=confinement and confinement.files
     )
+
+
+def _start_confined(
+    start: Callable[[Node, Sequence[Node]], Start],
+    confinement: Confinement,
+    node: Node,
+    nodes: Sequence[Node],
+) -> Start:
+    """Start an SQL server whose connections are decided. A dump may have links to other servers, as with dblink."""
+    how, policy = start(node, nodes), confinement.policy(node.role, _addresses(nodes))
+    return replace(how, command=confinement.sandbox(node.directory.parent).command(how.command, policy))
+
+
+def _addresses(nodes: Sequence[Node]) -> dict[str, Address]:
+    return {it.role: next(iter(it.address.values())) for it in nodes if it.address}
 
 
 def variables(file: AppFile, addresses: Mapping[str, Address], url: str = "") -> dict[str, str]:
@@ -99,7 +119,7 @@ class _Service(Program):
             _expect_free(f"{file.path}: roles.{name}.port", role.port)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
-        addresses = {it.role: next(iter(it.address.values())) for it in nodes if it.address}
+        addresses = _addresses(nodes)
         env = variables(self._file, addresses, self._url)
         for address in node.listen.values():
             env |= {"HOST": address.host, "PORT": str(address.port)}

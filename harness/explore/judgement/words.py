@@ -22,7 +22,7 @@ _SESSIONS = _words(r"sess|sessions?")
 _OF_A_SESSION = _words(r"expir\w*|token|key|sid|data|secret|payload|user_?agent")
 _LIMITS = _words(r"rate_?limit\w*|rate|rl|limiter|throttl\w*|token_?bucket")
 _LOGS = _words(r"(?:audit|event|access|change)?logs?|log_?entry|history")
-_BY_PRODUCTS = _words(r"logs?|caches?|tmp|temp|lock|pid|sess|sessions?")
+_BY_PRODUCTS = re.compile(r"(?i)(?:^|[/._-])(?:logs?|caches?|te?mp|lock|pid|sessions?)(?:/|$)|/sess_")
 _AUDITS = _words(r"audit\w*|attempts")
 _AMOUNT = _words(r"amount|price|cents|cost|fee|quantity|qty|points|credits|hours")
 _ATTEMPTS = _words(r"attempts?|tries|retry|retries|last_?error|locked_?by|claimed_?by|worker|deliveries")
@@ -123,7 +123,7 @@ def _has_amount(fact: Fact) -> bool:
 
 
 def _is_by_product(fact: Fact) -> bool:
-    return fact.change.store == "file" and bool(_BY_PRODUCTS.search(f"{fact.table} {fact.change.key}"))
+    return fact.change.store == "file" and bool(_BY_PRODUCTS.search(f"{fact.table}/{fact.change.key}"))
 
 
 def _is_log(fact: Fact) -> bool:

@@ -29,7 +29,7 @@ def table_of(name: str, old_folder: str, *, is_old: bool) -> tuple[str, str]:
 
 
 def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator[Change]:
-    """Yield the change of a file, whose content is a "text", or else "bytes" and a "digest".
+    """Yield the change of a file, whose content is a "text", or else "bytes" and a digest as "content".
 
     Lines that were only added or only removed are rows of their own, so that a doubled one shows under any mask.
     """
@@ -53,7 +53,7 @@ def _is_document(text: str) -> bool:
 
 def _short(row: Row) -> Row:
     is_shown = row["text"] is not None and len(row["text"]) <= _MOST_CHARACTERS
-    return {name: row[name] for name in (("text",) if is_shown else ("bytes", "digest"))}
+    return {name: row[name] for name in (("text",) if is_shown else ("bytes", "content"))}
 
 
 def of_table(table: str, key: Sequence[str], rows: Sequence[tuple[Row, int]]) -> Iterator[Change]:

@@ -171,7 +171,7 @@ class Files:
         if not version:
             return None
         text, size = self._ask("text", version.digest)
-        return {"text": text, "bytes": size, "digest": version.digest}
+        return {"text": text, "bytes": size, "content": version.digest[:12]}
 
     def close(self) -> None:
         self._keeper.communicate()

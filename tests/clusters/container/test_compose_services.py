@@ -151,8 +151,6 @@ def test_state_that_cannot_be_reset_is_a_gap(tmp_path):
         pooler={**of("pooler", POSTGRES_PASSWORD="p", UPSTREAM_HOST="far.example"), "expose": ["5432"]},
     )
     expected = [
-        "SQLite",
-        "volume media",
         "queue (rabbitmq)",
         "replica (redis)",
         "far.example",

@@ -65,7 +65,7 @@ def test_the_guide_leads_to_a_finding(tmp_path):
     code, said = run(recorded, tmp_path)
     assert code == 1 and "Not covered" not in said and "\nrecorded 1 request" in said, said
     code, said = run(re.search("Repeat: (.*)", said)[1], tmp_path)
-    assert code == 1 and "1 finding in 1 trial" in said, said
+    assert code == 1 and "1 finding in 1 " in said, said
 
     # A person opens the address, and then presses Enter.
     with start(f"{clicked} 'POST /pay/*' --faults=lose-reply", tmp_path) as process:

@@ -158,6 +158,15 @@ def test_a_killed_exploration_leaves_no_view(machine, app, tmp_path_factory):
 
 
 @LONG
+def test_a_store_cannot_follow_a_link_to_another_server(app):
+    sql = "CREATE EXTENSION dblink; SELECT dblink_connect('host=127.0.0.1 port=7000 connect_timeout=2')"
+    toml = 'roles.db = "postgres"\nprepare = "psql -vON_ERROR_STOP=1 -f link.sql"\ncommands.sell = "true"'
+    write(app, {"link.sql": sql, "app.toml": toml})
+    output = beside_servers(app, EXPLORE, MACHINES["copy-user"])
+    assert "db was refused a connection to 127.0.0.1:7000" in output, output
+
+
+@LONG
 def test_a_machine_that_cannot_confine_says_so_and_needs_consent(app):
     assert "no   for keeping an app.toml" in beside_servers(
         app, "crosswind doctor --require=confinement", BARE

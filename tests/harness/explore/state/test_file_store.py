@@ -72,7 +72,9 @@ def app(tmp_path):
 def explore(app, toml, arguments, *, is_fixed, machine=()):
     """Return the names of the findings, and the output."""
     write(app, {"app.toml": COMMANDS + toml})
-    variables = f"FIXED={'yes' if is_fixed else 'no'} HOME={app.parent}"
+    variables = (
+        f"DOCKER_CONFIG=${{DOCKER_CONFIG:-~/.docker}} FIXED={'yes' if is_fixed else 'no'} HOME={app.parent}"
+    )
     code, output = run(f"{variables} {shlex.join(machine)} crosswind explore app.toml {arguments}", app)
     assert code == int(not is_fixed), output
     return sorted(re.findall(r"Name: +(.*)", output)), output
