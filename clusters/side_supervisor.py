@@ -33,11 +33,12 @@ from crosswind.clusters.proxies.socket_watch import sockets
 from crosswind.clusters.proxies.socket_watch.escapes import Escapes
 from crosswind.clusters.proxies.socket_watch.harmless import Harmless
 from crosswind.clusters.proxies.threads import Threads
+from crosswind.clusters.proxies.tls import unwrapping
 from crosswind.clusters.proxies.tunnel import Event, Tunnel
 from crosswind.clusters.relays import RELAY_PORTS
 from crosswind.clusters.supervisor import Supervisor
 
-RELAY_PORT = RELAY_PORTS[0]
+RELAY_PORT, _HTTPS_PORT = RELAY_PORTS[0], 443
 # From linux/netfilter_ipv4.h.
 _SO_ORIGINAL_DST = 80
 # A program has finished its start when so many looks in a row find it waiting.
@@ -52,13 +53,21 @@ class SideSupervisor(Supervisor):
     """
 
     async def open_stack(
-        self, holders: Facts, nodes: Facts, is_new: bool, harmless: list[str], **links: Any
+        self,
+        holders: Facts,
+        nodes: Facts,
+        is_new: bool,
+        harmless: list[str],
+        certificate: str,
+        tells_refusals: bool,
+        **links: Any,
     ) -> None:
         """Open the relays. Call this before any of the user's programs starts.
 
-        holders: {container: {"pid", "addresses", and "exits" if it may call only these [address, port] outside}}
+        holders: {container: {"pid", "addresses", "exits": the [address, port] that it may call outside}}
         nodes:   {container with links: {"login": [port, user, password], "shared": paths that other services mount}}
         is_new:  whether the holders have no nftables rules yet
+        certificate: that of the stubs, if any. tells_refusals: if not, a refused call counts as a stranger
         links:   keyword arguments for Routes
         """
         self._loop, self._holders, self._nodes = asyncio.get_running_loop(), holders, nodes
@@ -67,13 +76,15 @@ class SideSupervisor(Supervisor):
         taps = self._open_taps(self._crash, links["seed"], naming=True)
         self._network = self._routes = Routes([CLIENT, *nodes], taps=taps, **links)
         self._routes.seen_within_s = 0.0  # a script causes its traffic only after a fault has begun
-        self._exits = {name: [*map(tuple, it["exits"])] for name, it in holders.items() if "exits" in it}
+        self._exits = {name: [*map(tuple, it["exits"])] for name, it in holders.items()}
         self._escapes = Escapes(
             self._owners,
             Harmless(harmless, {name: {} for name in holders}),
             self._exits,
-            lambda *call: self._tell({"refused": call}),
+            (lambda *call: self._tell({"refused": call})) if tells_refusals else None,
         )
+        self._tls = unwrapping.context_of(certificate) if certificate else None
+        self._unwrapping: set[asyncio.Task[None]] = set()
         self._tunnel = Tunnel(lambda *message: self._tell({"tunnel": message}))
         self._loopback = socket.create_server(("127.0.0.1", 0))
         self._pids: dict[str, int] = {}
@@ -93,10 +104,12 @@ class SideSupervisor(Supervisor):
     def _open_relay(self, name: str, *, is_new: bool) -> None:
         listener = listen(("0.0.0.0", RELAY_PORT))
         self._loop.add_reader(listener, self._accept, listener, name)
+        if self._tls and self._nodes.get(name, {}).get("stub"):
+            https = listen(("0.0.0.0", _HTTPS_PORT))  # the rules lead only open ports to the relay
+            self._loop.add_reader(https, self._accept, https, name)
         if is_new:
             redirect({EVERY_PORT: RELAY_PORT}, [it for it in self._owners if ":" not in it])
-            if name in self._exits:
-                enclose([*((it, None) for it in self._owners), *self._exits[name]])
+            enclose([*((it, None) for it in self._owners), *self._exits[name]])
         events = self._escapes.watch(name)
         self._loop.add_reader(events, self._escapes.hear, events, name, name in self._nodes)
 
@@ -127,9 +140,23 @@ class SideSupervisor(Supervisor):
             caller.close()
             return
         source = self._owners.get(address, "")
+        if port == _HTTPS_PORT and (ports := self._nodes.get(node, {}).get("stub")):
+            near = socket.create_connection(self._loopback.getsockname())
+            self._unwrapping.add(task := self._loop.create_task(self._unwrap(caller, near, source, node)))
+            task.add_done_callback(self._unwrapping.discard)
+            caller, port = self._loopback.accept()[0], ports[0]
         self._carry(
             caller, source, node, (socket.inet_ntoa(host), port), stand_in(address) if source else None
         )
+
+    async def _unwrap(self, caller: socket.socket, near: socket.socket, source: str, stub: str) -> None:
+        assert self._tls
+        prepare(caller)
+        prepare(near)
+        if not await unwrapping.unwrap(caller, near, self._tls):
+            self._escapes.said[
+                f"{source} refuses the certificate of {stub}; make it trust $SSL_CERT_FILE"
+            ] = None
 
     def _carry(
         self, caller: socket.socket, source: str, node: str, server: Address, host: str | None

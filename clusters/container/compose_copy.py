@@ -32,10 +32,11 @@ SIDE = "crosswind-side"
 BUILT = "crosswind-built"
 
 
-def read(system: Any) -> Facts:
+def read(system: Any, *, with_contents: bool = False) -> Facts:
     """Return the system's Compose file, with every variable, path and extension resolved by Compose.
 
     Raises ClusterError.
+    with_contents: whether secrets and configs that come from a variable get its value as their `content`
     """
     system = Description.of(system)
     folder = Path(inspect.getfile(system.owner("compose") or system.kind)).parent
@@ -44,9 +45,26 @@ def read(system: Any) -> Facts:
     for file in files:
         if not file.is_file():
             raise ClusterError(f"compose is {system.compose!r}, but there is no file {file}")
+    users = _config(files)
+    things = [
+        it for kind in ("secrets", "configs") for it in users.get(kind, {}).values() if "environment" in it
+    ]
+    if things and with_contents:
+        # Only Compose knows all its sources of variables, so a further service asks for them.
+        asking = {
+            "image": SIDE,
+            "environment": {it["environment"]: f"${{{it['environment']}-}}" for it in things},
+        }
+        values = _config([*files, Path("-")], json.dumps({"services": {SIDE: asking}}))["services"][SIDE]
+        for it in things:
+            it["content"] = values["environment"][it.pop("environment")]
+    return users
+
+
+def _config(files: list[Path], text: str = "") -> Facts:
     asked = subprocess.run(
         compose_command.command(files, ["config", "--format", "json"]),
-        stdin=subprocess.DEVNULL,
+        input=text.encode(),
         capture_output=True,
         check=False,
     )
@@ -111,7 +129,7 @@ def make(
         service["labels"] = {**service.get("labels", {}), **labels}
         service.pop("profiles", None)  # Compose has left out the services of other profiles
         service.setdefault("image", f"{users['name']}-{name}")  # as it is called if the user builds it
-        _rename(service)
+        _rename(service, name, users)
         _point_at_copy(service, users)
         if not keep_ports:
             service.pop("ports", None)
@@ -195,9 +213,11 @@ def count(service: Mapping[str, Any]) -> int:
     return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))
 
 
-def _rename(service: Facts) -> None:
-    """Remove a container's fixed name, but let other containers still reach it by that name."""
-    name = service.pop("container_name", None)
-    for network, how in service.get("networks", {}).items() if name else ():
-        aliases = [*(how or {}).get("aliases", ()), name]
+def _rename(service: Facts, name: str, users: Facts) -> None:
+    """Remove a container's fixed name, but keep all names by which it is reached in the user's project."""
+    names = [service.pop("container_name", f"{users['name']}-{name}-1")] if count(service) <= 1 else []
+    for network, how in service.get("networks", {}).items():
+        aliases = [*(how or {}).get("aliases", ()), *names]
+        if domain := users.get("networks", {}).get(network, {}).get("name"):
+            aliases += [f"{it}.{domain}" for it in (name, *aliases)]
         service["networks"][network] = {**(how or {}), "aliases": aliases}

@@ -32,10 +32,15 @@ SEARCHED_FILES = 20_000
 
 def check_data(users: Facts) -> None:
     """Raise ClusterError if a service could change data that do not belong to this run."""
+    for way in ways_out(users):
+        raise ClusterError(way)
+
+
+def ways_out(users: Facts) -> Iterator[str]:
+    """Yield a sentence for each setting with which a service could change data that do not belong to this run."""
     for name, service in users["services"].items():
         for ways in (_mounts, _devices, _neighbours):
-            for way in ways(service, users):
-                raise ClusterError(f"{name} {way}")
+            yield from (f"{name} {way}" for way in ways(service, users))
 
 
 def service_of(container: str, users: Facts) -> str | None:

@@ -10,14 +10,12 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from crosswind.clusters.container import compose_copy, compose_stores, private_copies
-from crosswind.clusters.container.compose_guard import check_data
-from crosswind.clusters.container.compose_outside import servers_outside
+from crosswind.clusters.container.compose_guard import ways_out
 from crosswind.clusters.container.compose_settings import Settings, image_of
 from crosswind.clusters.container.compose_stores import SIGNS
 from crosswind.clusters.container.compose_stores import Login as Login  # noqa: PLC0414
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
-from crosswind.clusters.machine.consent import split
 from crosswind.system.description import Description
 
 KINDS = (*SIGNS, "server", "worker", "once")
@@ -27,7 +25,9 @@ _OF_A_LOGIN = {"port": int, "user": str, "password": str, "database": str}
 _JOB = re.compile(
     r"(.*[-_.])?(migrat(e|ions?|or)|seed(er)?|init|setup|bootstrap|createbuckets?|flyway)([-_.].*)?"
 )
-_JOB_COMMAND = re.compile(r"[ :/](migrate|db:prepare|db:setup|seed|loaddata|collectstatic|upgrade head)\b")
+_JOB_COMMAND = re.compile(
+    r"[ :/](migrate|db:prepare|db:setup|seed|loaddata|collectstatic|upgrade head)\b(?![-_](and|then)[-_])"
+)
 _WORKER = re.compile(
     r"^\S*worker|(?<!-)\bworker\b|sidekiq|celery(?!.*flower)|consumer|scheduler|queue:work|\bcron|\bbeat\b"
 )
@@ -71,7 +71,14 @@ class Service:
             )
         parts = [said, *(f"publishes {port}" for port in self.published.values())]
         return ", ".join(
-            [*parts, *(f"a private copy of {it.source.name} at {it.target}" for it in self.copies)]
+            [
+                *parts,
+                *(
+                    f"a private copy of {it.source.name} at {it.target}"
+                    for it in self.copies
+                    if it.content is None
+                ),
+            ]
         )
 
 
@@ -83,6 +90,7 @@ class Stack:
     gaps:     messages that say where the services keep state that Crosswind neither reads nor resets
     notes:    messages that describe unexpected differences between the copy and the original
     settings: {name: value} of the file's settings, including all secrets
+    certificate: the key and the certificate of the stubs, if they serve HTTPS
     """
 
     file: Facts = field(repr=False)
@@ -90,18 +98,27 @@ class Stack:
     gaps: Sequence[str] = ()
     notes: Sequence[str] = ()
     settings: Mapping[str, str] = field(default_factory=dict, repr=False)
+    refusals: Sequence[str] = ()
+    certificate: str = field(default="", repr=False)
 
     def lines(self) -> list[str]:
         """Return a line for each service, note and gap, so that the user can check what Crosswind has found."""
         width = max(map(len, self.services))
         found = [f"{name:{width}}  {service}" for name, service in self.services.items()]
-        return [*found, *self.notes, *(f"gap: {gap}" for gap in self.gaps)]
+        return [
+            *found,
+            *self.notes,
+            *(f"gap: {gap}" for gap in self.gaps),
+            *(f"refused: {it}" for it in self.refusals),
+        ]
 
 
-def read_stack(system: Any) -> Stack:
+def read_stack(system: Any, *, is_dry: bool = False) -> Stack:
     """Read a system's Compose file. Raises ClusterError if running a copy could change the user's resources."""
     system = Description.of(system)
-    return stack_of(compose_copy.read(system), system.services, system.may_reach)
+    return stack_of(
+        compose_copy.read(system, with_contents=True), system.services, system.may_reach, is_dry=is_dry
+    )
 
 
 def stack_of(
@@ -109,8 +126,15 @@ def stack_of(
     corrections: object = None,
     may_reach: object = (),
     images: Callable[[Facts], Facts] = image_of,
+    *,
+    is_dry: bool = False,
 ) -> Stack:
-    """Build a Stack from the output of `docker compose config`. Raises ClusterError."""
+    """Build a Stack from the output of `docker compose config`. Raises ClusterError.
+
+    is_dry: whether it is only to be shown. Then it has `refusals`, in place of an error for the first
+    """
+    if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
+        raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
     if not users.get("services"):
         raise ClusterError("the Compose file has no services; if they are in profiles, set COMPOSE_PROFILES")
     said = _corrections(corrections or {}, users)
@@ -122,11 +146,7 @@ def stack_of(
     services, gaps, data = {}, [], set()
     for it in settings:
         service = _service(it, said.get(it.name, {}))
-        outside = _consented(it, may_reach)
-        gaps += [f"{it.name} may call {host}, which is outside the copy" for host in outside]
-        # A pooler looks like the store behind it, and a reset would reach that store.
-        may_forward = outside and not compose_stores.protocol_of(it)
-        is_shared = service.login and (may_forward or service.count > 1 or compose_stores.is_replica(it))
+        is_shared = service.login and (service.count > 1 or compose_stores.is_replica(it))
         other = service.kind if is_shared else compose_stores.other_store(it) if not service.once else None
         if other and (is_shared or not service.login):
             gaps.append(f"{it.name} ({other}) is a store that Crosswind can neither read nor reset")
@@ -139,11 +159,14 @@ def stack_of(
     notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
     notes += _own_volumes(file)
     copies = private_copies.replace_mounts(file, data)
-    check_data(file)
+    for name, given in private_copies.replace_contents(file).items():
+        copies[name] += given
+    if (refusals := [*ways_out(file)]) and not is_dry:
+        raise ClusterError(refusals[0])
     secrets = {f"{it.name}.{key}": value for it in settings for key, value in it.of_file.items()}
     secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
     services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
-    return Stack(file, services, [*dict.fromkeys(gaps)], notes, secrets)
+    return Stack(file, services, [*dict.fromkeys(gaps)], notes, secrets, refusals)
 
 
 def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:
@@ -176,6 +199,8 @@ def _kind(it: Settings) -> str:
     waits = [other.get("depends_on", {}).get(it.name, {}) for other in it.users["services"].values()]
     if any(how.get("condition") == "service_completed_successfully" for how in waits):
         return "once"
+    if it.programs and {*it.programs} <= {"chown", "chmod", "mkdir", "cp", "echo", "true"}:
+        return "once"
     # In `migrate && serve`, the last command tells.
     last = " ".join(it.commands[-1]) if it.commands else ""
     if it.said.get("ports") or it.said.get("expose") or compose_stores.other_store(it):
@@ -207,22 +232,6 @@ def _corrections(said: object, users: Facts) -> dict[str, Mapping[str, Any]]:
                     f"services.{name}.{key} must be a {'number' if key == 'port' else 'string'}"
                 )
     return found
-
-
-def _consented(it: Settings, may_reach: object) -> list[str]:
-    """Return the outside hosts that a service's settings name. Raises ClusterError if one is not in `may_reach`."""
-    if not isinstance(may_reach, list | tuple) or not all(isinstance(host, str) for host in may_reach):
-        raise ClusterError('may_reach must be a list of hosts, such as ["mail.example.com"]')
-    found = {host: setting for setting, host in servers_outside(it)}
-    allowed = {split(host)[0] for host in may_reach}
-    if refused := [host for host in found if host not in allowed]:
-        places = ", ".join(f"{host} ({found[host]})" for host in refused)
-        raise ClusterError(
-            f"{it.name} uses a server outside the test's containers: {places}."
-            " Trials would repeat its writes there; change the address in a second Compose file,"
-            f" or allow it with --may-reach={','.join(refused)} (in a file or class: may_reach)"
-        )
-    return [*found]
 
 
 def _data_folders(store: Settings) -> Iterator[Path]:

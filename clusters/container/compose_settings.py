@@ -96,6 +96,7 @@ class Settings:
                 return self.text(found["path"]).rstrip("\n")
             return self.get(found["braced"] or found["bare"]) or found["default"] or ""
 
+        script = re.sub(r"\$\{(\w+):?\+([^{}]*)\}", lambda it: it[2] if self.get(it[1]) else "", script)
         # The shell replaces variables after it has split the words, so a password may contain anything.
         script = re.sub(r"\$\((?:cat |< ?)\"?([^\s)\"]+)\"?\)", r"${<\1}", script.replace("\\\n", " "))
         variable = (

@@ -73,10 +73,14 @@ SIGNS: dict[Protocol, _Signs] = {
 }
 # Stores that Crosswind can neither read nor reset.
 _OTHERS = re.compile(
-    r"(rabbitmq|mongo(db)?|(cp-)?kafka|redpanda|(cp-)?zookeeper|nats|pulsar|activemq|mosquitto|beanstalkd"
+    r"(rabbitmq|mongo(db)?|(cp-)?kafka|redpanda|(cp-)?zookeeper|nats|pulsar|activemq|(eclipse-)?mosquitto|beanstalkd"
     r"|elasticsearch|opensearch|solr|meilisearch|typesense|qdrant|weaviate|minio|seaweedfs|localstack|azurite"
     r"|dynamodb-local|memcached|clickhouse|cassandra|scylla|cockroach|mssql|oracle|neo4j|couch(db|base)|influxdb"
+    r"|azure-sql-edge|mongodb-atlas-local|chroma|milvus"
     r"|etcd|consul|vault)(-server|-community-server|-classic|-artemis|-free|-xe|-ce)?"
+)
+_OF_OTHER_IMAGES = re.compile(
+    r"POSTGRESQL_.*|POSTGRES_(DATABASE|USERNAME|POSTGRES_.*)|.*_(ARGS|FLAGS|PORT_NUMBER)"
 )
 _REPLICA = re.compile(
     r"--(replicaof|slaveof|sentinel|cluster-enabled yes)|pg_basebackup|primary_conninfo"
@@ -100,6 +104,10 @@ def likely_protocol(service: Settings) -> Protocol | None:
     """Guess the protocol of a store with an unknown image from its port, variables, volume and healthcheck."""
     if service.said.get("depends_on") or is_tool(service):  # an application has its store's variables too
         return None
+    others = service.users["services"].keys() - {service.name}
+    values = (value for name, value in service.of_file.items() if re.search("HOST|UR[LI]|DSN|SERVER", name))
+    if any(others & {*re.findall(r"(?:^|@|//)([\w.-]+)(?:$|:\d|/)", it)} for it in values):
+        return None  # it calls another service, as a pooler does
     return next((it for it, signs in SIGNS.items() if _count_signs(service, signs) >= 2), None)
 
 
@@ -130,18 +138,28 @@ def is_replica(service: Settings) -> bool:
 
 def login_of(service: Settings, protocol: Protocol) -> Login:
     """Return a store's credentials, as the official, Bitnami and Red Hat images derive them from the settings."""
-    get = service.get
+    is_official = re.fullmatch(
+        r"(docker\.io/)?(library/)?(postgres|redis)([:@].*)?", service.image.get("Name", "")
+    )
+
+    def get(*names: str) -> str:
+        return service.get(*(it for it in names if not (is_official and _OF_OTHER_IMAGES.fullmatch(it))))
+
     words = [word for command in service.commands for word in command]
     is_bitnami = "bitnami" in service.image.get("Name", "")
     if protocol == "postgres":
-        user = get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER") or "postgres"
+        user = (
+            get("POSTGRES_USER", "POSTGRESQL_USERNAME", "POSTGRESQL_USER", "POSTGRES_USERNAME") or "postgres"
+        )
         password = get("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD")
         database = get("POSTGRES_DB", "POSTGRESQL_DATABASE", "POSTGRES_DATABASE")
         if admin := get(
             "POSTGRESQL_POSTGRES_PASSWORD", "POSTGRES_POSTGRES_PASSWORD", "POSTGRESQL_ADMIN_PASSWORD"
         ):
             user, password = "postgres", admin
-        port = _option(words, "-p", "--port", "port") or get("PGPORT", "POSTGRESQL_PORT_NUMBER")
+        port = _option(words, "-p", "--port", "port") or get(
+            "PGPORT", "POSTGRESQL_PORT_NUMBER", "POSTGRES_PORT_NUMBER"
+        )
         database = database or ("postgres" if is_bitnami else user)
     elif protocol == "mysql":
         user, password = "root", get("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD")

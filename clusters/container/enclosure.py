@@ -1,7 +1,9 @@
-"""Says which ways out of a Compose file's copy stay open, if a system wants the others closed."""
+"""Says which ways out of a Compose file's copy stay open."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 from crosswind.clusters.container.engine import Engine
@@ -14,13 +16,16 @@ class Enclosure(Protocol):
     def may_reach(self, role: str) -> list[str]:
         """Return the hosts, or "host:port", that a role may call."""
 
-    def note_refusal(self, role: str, address: str) -> None: ...
+    def note_refusal(self, role: str, address: str, *, is_starting: bool) -> None: ...
 
 
 @runtime_checkable
 class HasEnclosure(Protocol):
     @property
     def enclosure(self) -> Enclosure | None: ...
+
+    @property
+    def stubs(self) -> Mapping[str, Path]: ...
 
 
 async def resolve(engine: Engine, holder: str, servers: list[str]) -> list[tuple[str, int | None]]:

@@ -23,6 +23,8 @@ from crosswind.clusters.container import compose_command, compose_copy, private_
 from crosswind.clusters.container.addresses import addresses_of
 from crosswind.clusters.container.compose_copy import SIDE
 from crosswind.clusters.container.compose_services import Service, Stack, read_stack
+from crosswind.clusters.container.compose_stubs import CALLS_FOLDER, STUB, with_stubs
+from crosswind.clusters.container.enclosure import HasEnclosure
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.leftovers import free_slot, start_janitor
 from crosswind.clusters.container.projects import PROJECT_LABEL
@@ -30,6 +32,7 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.pipe import GOODBYE
 from crosswind.system.description import Description
+from crosswind.system.servers.stub import Stub
 
 if TYPE_CHECKING:
     from docker import APIClient
@@ -72,6 +75,7 @@ def with_holders(stack: Stack, image: str) -> Facts:
     side = sidecar.service(image)
     side["cap_add"] += ["KILL", "DAC_OVERRIDE"]  # the second for the stacks of services that are not root
     side["cap_add"] += ["SYS_CHROOT", "CHOWN", "FOWNER", "LEASE"]  # to reset their files
+    side["cap_add"].append("NET_BIND_SERVICE")  # for the HTTPS of stubs
     made = compose_copy.make(stack.file, {}, (), keep_ports=False, side=side)
     originals, containers = made["services"], containers_of(stack)
     services = made["services"] = {SIDE: originals.pop(SIDE)}
@@ -85,6 +89,8 @@ def with_holders(stack: Stack, image: str) -> Facts:
     first = {service.name: name for name, service in reversed(containers.items())}
     for name, service in containers.items():
         it = services[name] = copy.deepcopy(originals[service.name])
+        if service.kind == STUB:
+            it["image"] = image
         for setting in ("depends_on", "scale", "restart"):  # the cluster follows these itself
             it.pop(setting, None)
         it["deploy"] = {"resources": it.get("deploy", {}).get("resources", {})}
@@ -101,6 +107,8 @@ def with_holders(stack: Stack, image: str) -> Facts:
             holder["networks"][network] = {**(how or {}), "aliases": names}
         sysctls = it.get("sysctls", {})
         holder["sysctls"] = {key: sysctls.pop(key) for key in list(sysctls) if key.startswith("net.")}
+        # Docker restarts a container in a new namespace, so a server needs no SO_REUSEADDR there.
+        holder["sysctls"]["net.ipv4.tcp_max_tw_buckets"] = "0"
         holder |= {key: services[SIDE][key] for key in ("image", "entrypoint", "cap_drop", "labels")}
         it["network_mode"] = f"service:{_HOLDER}{name}"
     return made
@@ -146,6 +154,12 @@ class Holders:
 
     async def create(self, directory: Path) -> None:
         """Create the missing containers and volumes, without starting the user's services."""
+        for name in (name for name, it in self._containers.items() if it.kind == STUB):
+            calls = directory / name / Stub.CALLS
+            calls.parent.mkdir(exist_ok=True)
+            calls.touch()
+            calls.chmod(0o666)
+            self._copy["services"][name]["volumes"] = [f"{calls.parent}:{CALLS_FOLDER}"]
         file = directory / "compose.json"
         file.write_text(json.dumps(self._copy, indent=2))
         options = ["--env-file", os.devnull, "-p", self._slot.project, "create", "--no-recreate"]
@@ -223,12 +237,14 @@ def keeping() -> Iterator[None]:
                 removals.callback(holders.remove)
 
 
-def stack_of(system: Any) -> Stack:
+def stack_of(system: Any, *, is_dry: bool = False) -> Stack:
     """Return the result of `read_stack` for a system. Within a `keeping` block, the result is cached."""
     said, stacks = Description.of(system), _BLOCKS[0].stacks if _BLOCKS else {}
-    key = said.kind, repr((said.compose, said.services, said.may_reach))
+    key = said.kind, repr((said.compose, said.services, said.may_reach, is_dry))
     if key not in stacks:
-        stacks[key] = read_stack(said)
+        stacks[key] = read_stack(said, is_dry=is_dry)
+        if isinstance(said.source, HasEnclosure) and said.source.stubs:
+            stacks[key] = with_stubs(stacks[key], said.source.stubs)
     return stacks[key]
 
 

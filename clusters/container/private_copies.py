@@ -6,12 +6,13 @@ The files are uploaded through the Docker API, so the engine needs no access to 
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import stat
 import tarfile
 import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING
 
@@ -31,12 +32,15 @@ class Copy:
 
     left_out:  subfolders whose content is not copied
     at_target: whether files must be uploaded directly to the target path, since the rest of the container is read-only
+    content:   the content of a file that does not exist on this machine. access: its mode, owner and group
     """
 
     source: Path
     target: str
     left_out: frozenset[Path] = frozenset()
     at_target: bool = False
+    content: bytes | None = field(default=None, repr=False)
+    access: tuple[int, int, int] = (0o444, 0, 0)
 
     def entries(self) -> Iterator[tuple[Path, os.stat_result]]:
         """Yield the folders, files and links. Links are not followed. Raises ClusterError."""
@@ -105,15 +109,46 @@ def replace_mounts(users: Facts, empty: Collection[Path]) -> dict[str, list[Copy
     return copies
 
 
+def replace_contents(users: Facts) -> dict[str, list[Copy]]:
+    """Take the secrets and configs with a `content` out of a Compose file, and return them as {service: copies}.
+
+    A current Compose puts them into a container only when it starts that container itself.
+    """
+    copies: dict[str, list[Copy]] = {name: [] for name in users["services"]}
+    for kind, folder in (("secrets", "/run/secrets"), ("configs", "/")):
+        things = users.get(kind, {})
+        contents = {name: things.pop(name)["content"] for name in [*things] if "content" in things[name]}
+        for name, service in users["services"].items():
+            for use in [it for it in service.get(kind, ()) if it["source"] in contents]:
+                service[kind].remove(use)
+                target, mode = (
+                    str(PurePosixPath(folder, use.get("target") or use["source"])),
+                    use.get("mode", 0o444),
+                )
+                access = (
+                    int(mode, 8) if isinstance(mode, str) else mode,
+                    int(use.get("uid", 0)),
+                    int(use.get("gid", 0)),
+                )
+                content = contents[use["source"]].replace("$$", "$").encode()
+                copies[name].append(Copy(Path(use["source"]), target, content=content, access=access))
+    return copies
+
+
 def fill(api: APIClient, container: str, copies: Sequence[Copy]) -> None:
     """Put the copies into a container that has been created. Raises ClusterError."""
     for copy in copies:
         # The engine keeps the owner and mode of the folder that it unpacks into, so it gets the root if it can.
         into = PurePosixPath(copy.target if copy.at_target else "/")
+        into = into if copy.content is None else into.parent
         top = PurePosixPath(copy.target).relative_to(into)
         with tempfile.TemporaryFile() as archive:
             with tarfile.open(fileobj=archive, mode="w") as tar:
-                for path, _ in copy.entries():
+                if copy.content is not None:
+                    entry = tarfile.TarInfo(str(top))
+                    entry.size, (entry.mode, entry.uid, entry.gid) = len(copy.content), copy.access
+                    tar.addfile(entry, io.BytesIO(copy.content))
+                for path, _ in copy.entries() if copy.content is None else ():
                     try:
                         tar.add(path, str(top / path.relative_to(copy.source).as_posix()), recursive=False)
                     except OSError as error:

@@ -31,5 +31,10 @@ def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Pat
     api.remove_container(container, v=True, force=True)
     api.create_container_from_config(config, container)
     fill(
-        api, container, [*(it for it in copies if it.source.is_file()), Copy(folder, _TARGET, at_target=True)]
+        api,
+        container,
+        [
+            *(it for it in copies if it.content is not None or it.source.is_file()),
+            Copy(folder, _TARGET, at_target=True),
+        ],
     )

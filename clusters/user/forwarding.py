@@ -28,7 +28,9 @@ def bind_published(service: str, port: int) -> list[socket.socket]:
                 if error.errno == errno.EACCES:
                     why = "needs root; publish one above 1023 in a second Compose file"
                 elif error.errno == errno.EADDRINUSE:
-                    why = "is in use; stop what listens there, such as your own stack (`docker compose stop`)"
+                    why = (
+                        "is in use; stop what listens there, such as your own stack, or give --no-keep-ports"
+                    )
                 elif family == socket.AF_INET6:
                     continue  # this machine has no IPv6
                 else:

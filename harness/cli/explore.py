@@ -13,7 +13,7 @@ from crosswind.checkers.cli import OptionError, duration_s
 from crosswind.harness.cli import ci
 from crosswind.harness.commands import pasteable
 from crosswind.harness.explore.appfile.file import read
-from crosswind.harness.explore.appfile.search import explore_file
+from crosswind.harness.explore.appfile.search import describe, explore_file
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.scripted import AT_EXCHANGE
 from crosswind.reports.exploration.for_ci import for_ci
@@ -87,6 +87,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="HOSTS",
         help="let programs call these hosts, HOST:PORTs or sockets, in every trial",
     )
+    add("--dry-run", action="store_true", help="start nothing; show the services, gaps and refusals")
     add(
         "--no-keep-ports",
         action="store_true",
@@ -142,7 +143,11 @@ def run(flags: argparse.Namespace) -> int:
         file = replace(file, compose=replace(file.compose, may_reach=may_reach, keep_ports=keep_ports))
     elif flags.no_keep_ports:
         raise OptionError("--no-keep-ports is only for a Compose file; leave it out")
+    if flags.dry_run:
+        describe(file)
+        return 0
     own = (
+        "dry_run",
         *ci.FLAGS,
         "act",
         "file",

@@ -1,5 +1,6 @@
 """`crosswind explore` on examples/stack: a service, a worker, a migration, PostgreSQL with a password, and Redis."""
 
+import json
 import os
 import re
 import select
@@ -11,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.clusters.confinement.test_sandbox import write
 from tests.systems.compose.images import stand_in
 
 pytestmark = pytest.mark.docker(images=False)
@@ -94,7 +96,57 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
         )
         assert bool(select.select([mine], [], [], 0)[0]) == consents, output
     refused = {*re.findall(rf"(\w+) was refused a connection to {address}", output)}
-    assert ended == 2 and refused == (set() if consents else {"api", "migrate", "worker"}), output
+    assert ended == (2 if consents else 0) and refused == (
+        set() if consents else {"api", "migrate", "worker"}
+    ), output
+
+
+PAYING = """import http.server, os, socket, urllib.request as web
+assert open("/motto").read() + open("/run/secrets/key").read() == "a$b" + "sesame"
+for name in ("api.till_default", "till-api-1"):
+    socket.gethostbyname(name)
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        key = {"Idempotency-Key": os.urandom(8).hex()} if os.getenv("FIXED") else {}
+        for _ in range(3):
+            try:
+                assert web.urlopen(web.Request("https://pay.test/charges", b"5", key)).read() == b"paid"
+                break
+            except OSError as error:
+                print(error)
+        self.send_response(204)
+        self.end_headers()
+http.server.HTTPServer.allow_reuse_address = False
+http.server.HTTPServer(("", 5678), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def till(shop):
+    """Write a stack without a store, with contents, long names, a test runner, and a server without SO_REUSEADDR."""
+    image = {"image": stand_in("python")}
+    api = {"command": ["python3", "-c", PAYING.replace("$", "$$")], "ports": ["5678:5678"]}
+    api |= {"environment": ["FIXED", "no_proxy=*"], "configs": ["motto"], "secrets": ["key"]}
+    services = {"tests": image | {"command": "python3 -V", "ports": ["9323:9323"]}, "api": image | api}
+    file = {"name": "till", "services": services, "configs": {"motto": {"content": "a$$b"}}}
+    toml = 'compose = "till.yml"\nkeep_ports = false\nstubs = "pay.test"\ncommands.pay = "curl -sSd 1 $URL"'
+    write(shop, {"till.yml": json.dumps(file | {"secrets": {"key": {"environment": "KEY"}}})})
+    write(shop, {".env": "KEY=sesame", "app.toml": toml, "stubs/pay.test/charges": "paid"})
+
+
+@pytest.mark.usefixtures("till")
+@pytest.mark.parametrize("fixed", ["", pytest.param("yes", marks=pytest.mark.long)])
+def test_a_stub_for_an_https_host_shows_a_double_charge(fixed, explore):
+    code, output = explore("app.toml", "pay", "--faults=lose-reply,crash", "--only=charges", FIXED=fixed)
+    assert (code, "acknowledged:pay:pay-test:calls:doubled" in output) == (int(not fixed), not fixed), output
+
+
+def test_a_dry_run_shows_the_services_and_all_refusals(explore, shop):
+    code, output = explore("compose.yml", "--dry-run")
+    assert code == 0 and "$URL would lead to api" in output, output
+    write(shop, {"compose.override.yml": "services: {api: {privileged: true}, worker: {ipc: host}}"})
+    code, output = explore("compose.yml", "--dry-run")
+    assert code == 64 and output.count("refused: ") == 2 and "runs once" in output, output
 
 
 def test_a_port_that_is_held_gets_one_line_and_no_call(explore, listener):

@@ -6,7 +6,6 @@ import contextlib
 import os
 import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import cache
 from ipaddress import ip_address
 from pathlib import Path, PurePosixPath
 
@@ -25,7 +24,7 @@ class Escapes:
     """Records the container traffic that bypasses the relays.
 
     owners:    {address: the container that has this address}
-    exits:     {container that is enclosed: the (address, port or None) that it may call outside}
+    exits:     {container: the (address, port or None) that it may call outside}
     refused:   is told the container and the address of each other call, which the container's rules have refused
     strangers: (node, address) for each TCP call to a server outside the Compose stack
     said:      messages that describe the other traffic that bypasses the relays, such as UDP
@@ -36,9 +35,9 @@ class Escapes:
         owners: Mapping[str, str],
         harmless: Harmless,
         exits: Mapping[str, Collection[tuple[str, int | None]]],
-        refused: Callable[[str, str], None],
+        refused: Callable[[str, str], None] | None,
     ) -> None:
-        self._exits, self._refused = exits, cache(refused)
+        self._exits, self._refused = exits, refused
         self._owners, self._harmless = owners, harmless
         self.strangers: dict[Pair, None] = {}
         self.said: dict[str, None] = {}
@@ -70,7 +69,7 @@ class Escapes:
             return
         address = address_text((flow.target, flow.port))
         entries = {(flow.target, None), (flow.target, flow.port)}
-        if not server and node in self._exits and entries.isdisjoint(self._exits[node]):
+        if not server and self._refused and entries.isdisjoint(self._exits[node]):
             self._refused(node, address)
         elif not has_links or len(self.said) >= MOST_SEEN:
             return

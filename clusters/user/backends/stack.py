@@ -14,11 +14,12 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from crosswind._polling import until
 from crosswind.clusters.container import compose_command, enclosure, holders, readiness, sidecar
 from crosswind.clusters.container.compose_copy import SIDE
+from crosswind.clusters.container.compose_stubs import STUB
 from crosswind.clusters.container.containers import STOPPED_WITHIN_S
 from crosswind.clusters.container.engine import Engine
 from crosswind.clusters.container.recreating import Preload, recreate
@@ -67,6 +68,7 @@ class StackCluster(SystemCluster):
         # {container: the task that ends with its last start, and has its exit code}
         self._lives: dict[str, asyncio.Task[int]] = {}
         self._ordered_to_end: set[str] = set()
+        self._starting: set[str] = set()
         self._frozen: set[str] = set()
         self._finished: set[str] = set()  # services of unknown kind that have turned out to run only once
         # The ports on which each node listened when it was first ready, and why it last was not.
@@ -116,9 +118,10 @@ class StackCluster(SystemCluster):
         finally:
             self._supervision = Supervision(await booting, log, self._note_exit, self._fail, self._hear)
         for name, holder in held.running.items():
-            if self._enclosure and is_new:
-                servers = self._enclosure.may_reach(holders.role_of(self._services[name].name))
-                holder["exits"] = await enclosure.resolve(held.engine, held.holder(name), servers)
+            if is_new:
+                holder["exits"] = await enclosure.resolve(
+                    held.engine, held.holder(name), self._may_reach(name)
+                )
         harmless = self.description.harmless
         await self._ask(
             "open_stack",
@@ -126,6 +129,8 @@ class StackCluster(SystemCluster):
             holders=held.running,
             nodes={name: self._for_supervisor(name) for name in self.nodes},
             is_new=is_new,
+            certificate=self.stack.certificate,
+            tells_refusals=bool(self._enclosure),
             harmless=[harmless] if isinstance(harmless, str) else list(harmless),
             delay_s=DELAY_S,
             stall_limit_s=STALL_LIMIT_S,
@@ -133,12 +138,25 @@ class StackCluster(SystemCluster):
         )
         self._forwarding.notify = self._supervision.notify
 
+    def _may_reach(self, name: str) -> list[str]:
+        if self._services[
+            name
+        ].login:  # it may be a pooler, through which a reset would reach the user's server
+            return []
+        if self._enclosure:
+            return self._enclosure.may_reach(holders.role_of(self._services[name].name))
+        return [*cast("Sequence[str]", self.description.may_reach)]
+
     def _for_supervisor(self, name: str) -> Facts:
         mounts = {it: self._said(it).get("volumes", []) for it in self.nodes}
         users = Counter(source for of in mounts.values() for source in {it.get("source") for it in of})
         shared = [it["target"] for it in mounts[name] if "source" in it and users[it["source"]] > 1]
         login = self._services[name].login
-        return {"login": login and (login.port, login.user, login.password), "shared": shared}
+        return {
+            "login": login and (login.port, login.user, login.password),
+            "shared": shared,
+            "stub": self._services[name].kind == STUB and self._services[name].ports,
+        }
 
     async def _start_roles(self) -> None:
         """Start each container as soon as its dependencies are ready or have finished."""
@@ -255,7 +273,11 @@ class StackCluster(SystemCluster):
             self._forwarding.hear(*news["tunnel"])
         elif "refused" in news and self._enclosure:
             name, address = news["refused"]
-            self._enclosure.note_refusal(holders.role_of(self._services[name].name), address)
+            self._enclosure.note_refusal(
+                holders.role_of(self._services[name].name),
+                address,
+                is_starting=not self._is_up or name in self._starting,
+            )
         else:
             self._ordered_to_end.add(news["killed"])
 
@@ -286,6 +308,7 @@ class StackCluster(SystemCluster):
             return True
         if not (await self._runs(name) and await self._has_come_up(name) and await self._is_healthy(name)):
             return False
+        self._starting.discard(name)
         if not self._is_up:
             await self._open_ports(name)
         return self._of_node[name].ready is None or await super()._ready(self._direct[name])
@@ -351,6 +374,7 @@ class StackCluster(SystemCluster):
         await self.logs.read([name], ended=True)  # a start may overwrite them
         self._ordered_to_end.discard(name)
         self._outputs[name].begin(self._outputs[name].sizes())
+        self._starting.add(name)
         await self._ask("starting", name=name)
         self._pids[name], code = await self._start_container(name)
         self._lives[name] = asyncio.create_task(self._follow(name, code))
@@ -366,7 +390,9 @@ class StackCluster(SystemCluster):
             self._fail(error)
             return -1
         restarts = readiness.restarts(self._said(name), code)
-        if not (code or restarts or self._is_up or self._services[name].kind):
+        if not (
+            code or restarts or self._is_up or self._services[name].kind == "worker" or self.is_store(name)
+        ):
             self._finished.add(name)
         elif name not in self._ordered_to_end:
             self._of_node[name] = replace(self._of_node[name], restart=restarts)

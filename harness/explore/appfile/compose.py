@@ -5,12 +5,14 @@ Connections to the file's published ports go to Crosswind's own instances of the
 
 from __future__ import annotations
 
+import re
 import socket
 from dataclasses import replace
 
 from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import NOT_HTTP, Service, Stack
 from crosswind.clusters.user.backends.stack import StackCluster
+from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile, ServiceRole, StoreRole, expect_roles
 from crosswind.harness.scripted import App
 from crosswind.reports.secrets import learn_settings
@@ -18,27 +20,34 @@ from crosswind.system.interface import Address
 
 # Of several published services, one with such a name is the application, and not a tool such as a mail catcher.
 _FRONTS = ("nginx", "proxy", "caddy", "gateway", "api", "web", "app", "backend", "server")
+_TOOLS = re.compile(
+    r"mail(pit|hog|dev|catcher)|smtp|adminer|(pg|phpmy)admin|flower|grafana|prometheus|mongo-express"
+)
+# The port of Python's debugger, and of some applications.
+_ALSO_HTTP = 5678
 
 
-def with_roles(file: AppFile) -> AppFile:
+def with_roles(file: AppFile, *, is_dry: bool = False) -> AppFile:
     """Print the services of the Compose file, and return a copy of `file` that has them as roles.
 
     Raises PlanError or ClusterError.
     """
     assert file.compose
-    stack = holders.stack_of(file.compose)
+    stack = holders.stack_of(file.compose, is_dry=is_dry)
     learn_settings({"env": stack.settings})
     print(
         f"{' and '.join(it.name for it in file.compose.compose)} (correct this under `services` in an app.toml):"
     )
     print(*(f"  {line}" for line in stack.lines()), sep="\n", flush=True)
+    if stack.refusals:
+        raise PlanError(f"{file.path} would be refused; change those settings in a second Compose file")
     running = {holders.role_of(name): it for name, it in stack.services.items() if not it.once and it.count}
     programs = [name for name, it in running.items() if not it.login]
     expect_roles("restart", file.rules.restart, programs, "a program")
     expect_roles("entry", file.entries, programs, "a program")
     served = [name for name in programs if not running[name].is_store and running[name].kind != "worker"]
     served.sort(key=lambda name: _rank(running[name], stack))
-    published = [name for name in served if {*running[name].published} - NOT_HTTP]
+    published = [name for name in served if {*running[name].published} - (NOT_HTTP - {_ALSO_HTTP})]
     entries = {**file.entries, **{name: 0 for name in published or served[:1] if name not in file.entries}}
     kept = {port for it in running.values() for port in it.published.values() if file.compose.keep_ports}
     roles = {name: _role(it) for name, it in running.items()}
@@ -84,4 +93,5 @@ def _role(service: Service) -> StoreRole | ServiceRole:
 def _rank(service: Service, stack: Stack) -> tuple[int, bool]:
     """Return a sort key that puts first the service that users are most likely to call."""
     place = _FRONTS.index(service.name) if service.name in _FRONTS else len(_FRONTS)
+    place += bool(_TOOLS.search(service.name))
     return place, not {"build", "depends_on"} & stack.file["services"][service.name].keys()

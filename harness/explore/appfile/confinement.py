@@ -30,6 +30,7 @@ from crosswind.reports.words import visible
 from crosswind.system.interface import Address
 
 PREPARE, RECORDED, SETUP = "`prepare`", "the recorded command", "`setup` of "
+_START = "the start of "
 # {a kind of store: its usual port, and the usual names of its socket}
 _USUAL = {
     "postgres": (5432, (".s.PGSQL.5432",)),
@@ -176,9 +177,13 @@ class Confinement:
                 names = ", ".join(map(self._name, dropped[:3])) + (", …" if dropped[3:] else "")
                 print(f"{RECORDED} has changed only a private copy of {names}; see `may_write`", flush=True)
 
-    def note_refusal(self, role: str, address: str) -> None:
-        with self._log.open("a") as log:
-            log.write(json.dumps({"program": role, "address": address, "is_allowed": False}) + "\n")
+    def note_refusal(self, role: str, address: str, *, is_starting: bool) -> None:
+        line = json.dumps(
+            {"program": _START + role if is_starting else role, "address": address, "is_allowed": False}
+        )
+        if line not in self._read:
+            with self._log.open("a") as log:
+                log.write(f"{line}\n")
 
     def watch(self) -> SideEffects:
         """Return what is new since the last call."""
@@ -201,7 +206,9 @@ class Confinement:
     def _refusal(self, program: str, address: str) -> tuple[str, Effect]:
         address = visible(os.fsencode(address).decode(errors="replace"))
         stand_in = (
-            "a service of the Compose file" if self._file.compose else 'a role, such as a store or a "stub"'
+            "a service, or name its host in `stubs`"
+            if self._file.compose
+            else 'a role, such as a store or a "stub"'
         )
         sentence = (
             f"{program} was refused a connection to {address}, which is no role and may hold your data; give it"
@@ -210,8 +217,8 @@ class Confinement:
             else f"{program} was refused a connection, since it hides its memory and so the address; run it as"
             " the same user as Crosswind, without setuid and file capabilities"
         )
-        # These two have succeeded all the same, or else there is no verdict.
-        return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP)) else Effect.UNKNOWN
+        # These have succeeded all the same, or else there is no verdict.
+        return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP, _START)) else Effect.UNKNOWN
 
     def _end_sandbox(self) -> None:
         sandbox, self._sandbox = self._sandbox, None

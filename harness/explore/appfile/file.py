@@ -60,6 +60,7 @@ class Composed:
     may_reach: Sequence[str]
     keep_ports: bool
     start_s: float
+    stubs: Mapping[str, Path] = field(default_factory=dict)
     enclosure: Enclosure | None = None
 
 
@@ -126,6 +127,13 @@ def _is_servers(value: object) -> bool:
     return _is_texts(value) and not any("://" in it or "*" in it for it in _listed(value))
 
 
+def _is_hosts(value: object) -> bool:
+    return all(
+        re.fullmatch(r"(?i)[a-z][a-z\d-]*(\.[a-z\d][a-z\d-]*)*(:[1-9]\d{0,4})?", str(it))
+        for it in _listed(value)
+    ) and _is_texts(value)
+
+
 def _is_seconds(value: Any) -> bool:
     return type(value) in (int, float) and 0 < value <= 86_400
 
@@ -145,6 +153,7 @@ _PORT = (_is_port, "a number from 1 to 65535 without quotes, such as 8000")
 _SHELL = (_is_text, "a shell command in quotes")
 _OF_COMPOSE: _Keys = {
     "services": (_is_table, 'lines such as services.jobs = "worker"'),
+    "stubs": (_is_hosts, 'a list of host names, such as ["api.stripe.com"]'),
     "keep_ports": (lambda it: type(it) is bool, "true or false"),
 }
 KEYS: _Keys = {
@@ -289,8 +298,16 @@ def _composed(path: Path, table: Mapping[str, Any]) -> Composed | None:
     if isinstance(table["compose"], str) and files[0].stem in ("compose", "docker-compose"):
         files += sorted(files[0].parent.glob(f"{files[0].stem}.override.y*ml"))[-1:]
     may_reach = _listed(table.get("may_reach", []))
+    stubs = {
+        it: path.absolute().parent / "stubs" / it.partition(":")[0] for it in _listed(table.get("stubs", []))
+    }
     return Composed(
-        files, table.get("services", {}), may_reach, table.get("keep_ports", True), table.get("start_s", 300)
+        files,
+        table.get("services", {}),
+        may_reach,
+        table.get("keep_ports", True),
+        table.get("start_s", 300),
+        stubs,
     )
 
 

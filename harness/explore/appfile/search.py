@@ -74,10 +74,27 @@ def explore_file(
             if file.compose
             else roles.system(file, url, confinement)
         )
-        for name, value in urls.inherited_urls(file).items():
+        for name, value in () if file.compose else urls.inherited_urls(file).items():
             print(f"${name} would lead past the roles, so its default is {value or 'empty'} here")
         options["watch"] = confinement.watch
         return explore_cases(system, cases, rules, title=str(file.path), command=repeat, **options)
+
+
+def describe(file: AppFile) -> None:
+    """Print what an exploration would start, and start nothing. Raises PlanError or ClusterError."""
+    if file.compose:
+        file = compose.with_roles(file, is_dry=True)
+    else:
+        for name in file.roles:
+            kind = (
+                file.stores[name].store
+                if name in file.stores
+                else "server"
+                if file.services[name].port
+                else "worker"
+            )
+            print(f"  {name}  {kind}")
+    print(f"$URL would lead to {next(iter(file.entries), 'no service')}. Nothing was started.")
 
 
 def _of_commands(file: AppFile, commands: shell.Shell, names: Sequence[str]) -> list[Case]:

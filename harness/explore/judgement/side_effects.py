@@ -22,9 +22,12 @@ class SideEffects:
 
     def enter(self, account: Account, subject: str) -> list[str]:
         """Enter the refusals as gaps, and return a line for each. subject: what has just run"""
-        for sentence, effect in self.refusals:
+        gaps = {
+            f"{subject}: {it}" if effect is Effect.UNKNOWN else it: effect for it, effect in self.refusals
+        }
+        for sentence, effect in gaps.items():
             account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
-        return [sentence for sentence, _ in self.refusals]
+        return [*gaps]
 
 
 # It needs no running cluster, and also tells of the clusters of other jobs.

@@ -40,11 +40,15 @@ def search_within(
 def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]:
     """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
+    has_failed = False
     try:
         with timed("the rest", result.seconds_of):
             yield
     except NotDecrypted as error:
         raise error.with_traceback(None) from None
+    except Exception:
+        has_failed = True
+        raise
     finally:
         result.seconds = time.monotonic() - began_s
         if result.finished or result.stopped or result.trials or result.baseline.error:
@@ -52,6 +56,8 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
                 result.report = write_report(result, parent)
             except OSError as error:
                 print(f"The report could not be written: {error}", file=sys.stderr)
+        if has_failed and result.failures:  # a late error must not hide what was found
+            print(summary(), flush=True)
         if result.stopped == AT_CTRL_C:
             print(said := summary(), flush=True)
             if "test" in SESSION:

@@ -95,7 +95,9 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     for name, service in stack.services.items() if (stack := _stack(app)) else ():
         if service.gap and name not in skip:
             unread[holders.role_of(name)] = service.gap
-        if (login := service.login) and service.count and name not in skip:
+        if service.kind == "stub":
+            stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
+        elif (login := service.login) and service.count and name not in skip:
             address = app.address(name, str(login.port), direct=True)
             at = address.host, address.port
             stores.append(Store(name, login.protocol, at, login.user, login.password, login.database))

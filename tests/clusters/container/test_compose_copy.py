@@ -49,8 +49,8 @@ def test_a_copy_shares_nothing_with_the_original() -> None:
 def test_containers_are_still_found_by_the_names_that_they_had() -> None:
     db = copy_of(users(container_name="shop-db"))["services"]["db"]
     assert db["networks"] == {
-        "default": {"aliases": ["shop-db"]},
-        "back": {"aliases": ["store", "shop-db"]},
+        "default": {"aliases": ["shop-db", "db.shop_default", "shop-db.shop_default"]},
+        "back": {"aliases": ["store", "shop-db", "db.all", "store.all", "shop-db.all"]},
     }
 
 

@@ -138,76 +138,17 @@ def test_a_wrong_correction_is_refused(corrections, said):
         stack(corrections, api={})
 
 
-def test_state_that_cannot_be_reset_is_a_gap(tmp_path):
-    (tmp_path / "main.py").touch()
-    volumes = [
-        {"type": "volume", "source": name, "target": f"/app/{name}"} for name in ("media", "node_modules")
-    ]
+def test_only_stores_that_cannot_be_reset_are_gaps():
     found = stack(
         may_reach=["far.example"],
-        api={"volumes": [bind(tmp_path, "/app"), *volumes], "environment": {"DB": "sqlite:////x/y"}},
-        queue=of("rabbitmq:3-management"),
-        replica=of("redis", "--replicaof", "queue", "1"),
-        pooler={**of("pooler", POSTGRES_PASSWORD="p", UPSTREAM_HOST="far.example"), "expose": ["5432"]},
+        api=of("shop", DB_HOST="other.example")
+        | {"volumes": [{"type": "volume", "source": "a", "target": "/a"}]},
+        index=of("elasticsearch"),
+        replica=of("redis", "--replicaof", "index", "1"),
+        pooler=of("pooler", POSTGRES_PASSWORD="p", UPSTREAM_HOST="replica") | {"expose": ["5432"]},
     )
-    expected = [
-        "queue (rabbitmq)",
-        "replica (redis)",
-        "far.example",
-        "pooler (postgres)",
-    ]
-    assert all(word in gap for word, gap in zip(expected, found.gaps, strict=True))
+    assert [it.partition(" is ")[0] for it in found.gaps] == ["index (elasticsearch)", "replica (redis)"]
     assert not any(it.login for it in found.services.values())
-
-
-@pytest.mark.parametrize(
-    ("service", "host"),
-    [
-        (of("shop", DATABASE_URL="postgres://u:hun/te@r2#@far.example:5432/d"), "far.example"),
-        (of("shop", DB="jdbc:mysql://db:3306,far.example:3306/d"), "far.example"),
-        (of("shop", PAYMENTS_BASE_URL="https://far.example/v1?mail=a@b.example"), "far.example"),
-        (of("shop", DB_HOST="shared"), "shared"),
-        (of("shop", ORIGIN_DB="postgres://far.example/d"), "far.example"),
-        (of("shop", BASE_URL="https://far.example"), "far.example"),
-        (of("shop", BROKERS="db:9092,192.0.2.7:9092"), "192.0.2.7"),
-        (of("shop", DSN="password=hunter2 host=far.example"), "far.example"),
-        (of("shop", DSN="u:hunter2@tcp(far.example:3306)/d"), "far.example"),
-        (of("shop", ConnectionStrings__Db="Server=far.example;Password=hunter2"), "far.example"),
-        (of("shop", APP_URL="http://host.docker.internal:3000"), "host.docker.internal"),
-        (of("shop", CACHE="redis://[2001:db8::1]:6379"), "2001:db8::1"),
-        (of("shop", "sh", "-c", "psql -h $$WHERE", WHERE="far.example"), "far.example"),
-        (of("shop", "serve", "--db-host=far.example"), "far.example"),
-        ({"extra_hosts": ["mine=host-gateway"]}, "mine"),
-        ({"extra_hosts": ["db:192.0.2.7"]}, "192.0.2.7"),
-    ],
-)
-def test_a_server_outside_needs_consent(service, host):
-    with pytest.raises(ClusterError, match=f"--may-reach={host} ") as refusal:
-        stack(api=service, db={})
-    assert "hun" not in str(refusal.value)
-    assert stack(may_reach=[host], api=service, db={}).gaps == [
-        f"api may call {host}, which is outside the copy"
-    ]
-
-
-def test_ordinary_settings_need_no_consent():
-    environment = {
-        "SITE_URL": "http://localhost:8000",
-        "BASE_URL": "https://shop.example",
-        "ALLOWED_HOSTS": "shop.example,*",
-        "CORS_ORIGINS": "https://shop.example",
-        "DATABASE_URL": "postgres://u:p.q:55@DB:5432/d",
-        "CACHE_HOST": "alias",
-        "FIXED_HOST": "172.28.0.5",
-        "HOST": "0.0.0.0",
-        "PGHOST": "/var/run/postgresql",
-        "APP_SERVER": "puma",
-        "ADMIN": "me@shop.example",
-        "ENTRY": "shop.wsgi:application",
-    }
-    api = of("shop", "uvicorn", "shop.main:app", "--host", "0.0.0.0", **environment) | {"expose": ["80"]}
-    top = {"networks": {"n": {"ipam": {"config": [{"subnet": "172.28.0.0/16"}]}}}}
-    assert stack(top=top, api=api, db={"networks": {"n": {"aliases": ["alias"]}}}).gaps == []
 
 
 class Engine:

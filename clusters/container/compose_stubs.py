@@ -1,0 +1,79 @@
+"""Adds a service for each outside host that `stubs` names. The engine's DNS then leads that name to the stub."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from crosswind.clusters.container.compose_services import Service, Stack
+from crosswind.clusters.container.private_copies import Copy
+from crosswind.clusters.errors import ClusterError
+from crosswind.clusters.facts import Facts
+from crosswind.clusters.machine.consent import split
+from crosswind.system.description import lacks
+from crosswind.system.servers import stub
+
+STUB, CALLS_FOLDER = "stub", "/calls"
+_ROOTS = "/crosswind-roots"
+_TRUSTING = ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE", "NODE_EXTRA_CA_CERTS", "AWS_CA_BUNDLE")
+
+
+def with_stubs(stack: Stack, stubs: Mapping[str, Path]) -> Stack:
+    """Return the stack with a stub for each {"host" or "host:port": the folder of its replies}. Raises ClusterError."""
+    file, services = stack.file, dict(stack.services)
+    if lacks("trustme"):
+        stack = replace(
+            stack, notes=[*stack.notes, "the stubs serve no HTTPS; for that, install crosswind[tls]"]
+        )
+    else:
+        roots, certificate = _certificates([split(it)[0] for it in stubs])
+        stack = replace(stack, certificate=certificate)
+        for name in (name for name, it in stack.services.items() if not it.is_store):
+            services[name] = _trusting(file["services"][name], services[name], roots)
+    # The stub's only import of Crosswind is for an annotation.
+    code = Path(stub.__file__).read_text("utf-8").replace("from crosswind.", "# ").encode()
+    callers = [*file["services"].values()]
+    for entry, replies in stubs.items():
+        host, port = split(entry)
+        name, port = host.replace(".", "-"), port if port and port != 443 else 80
+        if name in services:
+            raise ClusterError(
+                f"stubs has {host}, but there is a service or a stub {name} already; remove one"
+            )
+        file["services"][name] = {
+            "entrypoint": ["python3", "-I", "/stub.py", "0.0.0.0", str(port), "/replies", "Idempotency-Key"],
+            "working_dir": CALLS_FOLDER,
+            "networks": {it: {"aliases": [host]} for it in file.get("networks", ())},
+        }
+        copies = [Copy(Path("stub.py"), "/stub.py", content=code)]
+        if replies.is_dir():
+            copies.append(Copy(replies, "/replies"))
+        services[name] = Service(name, STUB, ports=(port,), copies=copies, is_store=True)
+        for caller in callers:
+            caller.setdefault("depends_on", {})[name] = {"condition": "service_started"}
+    return replace(stack, services=services)
+
+
+def _certificates(hosts: list[str]) -> tuple[bytes, str]:
+    """Return the usual roots with a new one, and a key with a certificate for these hosts."""
+    import ssl
+
+    import trustme
+
+    authority, usual = (
+        trustme.CA(organization_name="Crosswind, for one test"),
+        ssl.get_default_verify_paths().cafile,
+    )
+    roots = authority.cert_pem.bytes() + (Path(usual).read_bytes() if usual else b"")
+    return roots, authority.issue_cert(*hosts).private_key_and_cert_chain_pem.bytes().decode()
+
+
+def _trusting(settings: Facts, service: Service, roots: bytes) -> Service:
+    """Give a service the roots. They lie in a volume, since the rest of a container may be read-only."""
+    path = f"{_ROOTS}/roots.pem"
+    settings["environment"] = dict.fromkeys(_TRUSTING, path) | settings.get("environment", {})
+    settings.setdefault("volumes", []).append({"type": "volume", "target": _ROOTS})
+    return replace(
+        service, copies=[*service.copies, Copy(Path("roots"), path, at_target=True, content=roots)]
+    )
