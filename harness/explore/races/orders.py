@@ -290,7 +290,8 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
     """Yield the steps at which an actor writes, and may rely on something that it has read before.
 
     That is so if it has read the same table since it last wrote it, or since its last write a table that another actor
-    writes. A view can hide both, so its first write after a read counts too. A loop counts once.
+    writes. A view can hide both, so its first write after a read counts too. So does a commit, since a write with
+    a condition has read as well. A loop counts once.
     """
     for actor in dict.fromkeys(it.actor for it in choices):
         theirs = [*{access for it in choices if it.actor != actor for access in _accesses(it)}]
@@ -306,7 +307,7 @@ def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:
             relies = (
                 _conflict([*unwritten], accesses) or _conflict([*recent], theirs) or (recent and not labels)
             )
-            if relies and choice.label not in labels:
+            if (relies or choice.label.startswith("COMMIT")) and choice.label not in labels:
                 labels.add(choice.label)
                 yield at
             unwritten -= {(server, table, False) for server, table, _ in accesses}

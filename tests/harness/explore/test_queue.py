@@ -83,7 +83,15 @@ def test_a_crash_comes_late_if_the_start_is_slow():
 def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed):
     draw = Random(seed)
     before, between = ([(f"{name}{it}", False) for it in range(draw.randrange(1, 12))] for name in "ab")
-    program = [*before, ("log", True), ("stock", False), *between, ("stock", True), ("mail", True)]
+    program = [
+        *before,
+        ("log", True),
+        ("stock", False),
+        *between,
+        ("stock", True),
+        ("mail", True),
+        ("COMMIT", True),
+    ]
     orders, tried = Orders(1, Account(), by_rounds=True), []
     while orders.likely:
         order, gate, trace = orders.take(), Simulated([program, program]), Trace()
@@ -91,7 +99,10 @@ def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed)
         Schedule(stage, deque(parse_order(order.beginning)), trace).run()
         orders.tried(order, trace.choices)
         tried.append(order.beginning)
-    assert tried == ["", f"A:{len(program) - 2} B:1", f"A:{len(before)} B:1"] and orders.bound == 0
+    assert (
+        tried == ["", *(f"A:{it} B:1" for it in (len(program) - 3, len(program) - 1, len(before)))]
+        and orders.bound == 0
+    )
 
 
 @pytest.mark.parametrize("shard", ["0/4", "5/4", "2", "2/0", "a/b", "1/2/3", "1/5000", (1, 2)])
