@@ -104,7 +104,8 @@ def test_a_retry_stores_an_upload_twice(is_fixed, app):
 
 
 @pytest.mark.docker(images=False)
-@pytest.mark.parametrize("is_fixed", [False, pytest.param(True, marks=LONG)])
+@LONG
+@pytest.mark.parametrize("is_fixed", [False, True])
 def test_a_mount_and_the_layer_of_a_container(is_fixed, app):
     api = {
         "image": stand_in("python"),
