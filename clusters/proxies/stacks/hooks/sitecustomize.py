@@ -50,9 +50,10 @@ def _sender(thread: int, descriptor: int) -> list[FrameType]:
     import threading
 
     running = sys._current_frames()
-    for known in threading.enumerate():
-        if known.native_id == thread and known.ident in running:
-            return _callers(running[known.ident])
+    threads = {it.native_id: it.ident for it in threading.enumerate()}
+    threads[os.getpid()] = threading.main_thread().ident  # after a fork, it still reports its parent's id
+    if waiting := running.get(threads.get(thread) or 0):
+        return _callers(waiting)
     kinds = {"asyncio": "Task", "greenlet": "greenlet"}
     task, greenlet = (getattr(sys.modules.get(module), name, ()) for module, name in kinds.items())
     units = [it for it in gc.get_objects() if issubclass(type(it), (task, greenlet))]
@@ -113,7 +114,7 @@ def _distance(frames: list[FrameType], descriptor: int) -> int:
 
 def _attributes(owners: list[Any]) -> Iterator[object]:
     for owner in owners:
-        for name in ("_sock", "_transport", "pgconn") if owner is not None else ():
+        for name in ("_sock", "_transport", "_connection", "pgconn") if owner is not None else ():
             with contextlib.suppress(Exception):
                 yield object.__getattribute__(owner, name)
 

@@ -1,9 +1,16 @@
 """A scenario with assertions gets lines too, also for what the test itself sends."""
 
+import os
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
 import pytest
 import redis
 
 import crosswind
+from crosswind.clusters.proxies.stacks import hooks
 
 
 def count(app, key):
@@ -14,6 +21,24 @@ def count(app, key):
         return seen
 
     assert sorted(app.together(add, add)) == [0, 1]
+
+
+def test_the_hook_answers_for_a_forked_worker_and_loads_the_users_own(tmp_path):
+    (tmp_path / "sitecustomize.py").write_text("print('loaded', end=' ', flush=True)")
+    code = (
+        "import os, threading\nif os.fork(): os.wait()\nelse: print(os.getpid(), flush=True); os.read(0, 1)"
+    )
+    env = os.environ | {"PYTHONPATH": f"{Path(hooks.__file__).parent}:{tmp_path}"}
+    with (
+        subprocess.Popen(
+            [sys.executable, "-c", code], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        ) as child,
+        socket.socket(socket.AF_UNIX) as hook,
+    ):
+        word, pid = child.stdout.readline().split()
+        hook.connect((b"\0crosswind-stacks-" + pid).ljust(108, b"-"))
+        hook.sendall(pid + b" 9\n")
+        assert (word, hook.recv(999)) == (b"loaded", b"<string>\t3\t<module>\n")
 
 
 @pytest.mark.systems
