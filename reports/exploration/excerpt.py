@@ -68,7 +68,7 @@ def statements_of(trial: Trial) -> list[Statement]:
                 it.server_error or outcome.replace("empty", "no row"),
             )
         else:
-            writes = not (it.harmless or it.routine or name.startswith(("GET", "WATCH")))
+            writes = not (it.harmless or it.routine or name.startswith(("GET", "WATCH", "BRPOP", "BLPOP")))
         fault = f"{hit.fault}{', before it arrived' if hit.side == 'request' else ''}" if hit else ""
         text = hide(it.statement) or f"{it.target}: {name}"
         actor = actors.get(it.exchange, it.source)
@@ -143,7 +143,8 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement,
                 if own.actor == read.actor and own_at > at and visible_at[own_at] > other_at:
                     is_check = (read.outcome == "no row") == other.name.startswith("INSERT")
                     table = min(_table_rank(trial, own), _table_rank(trial, other))
-                    rank = table, own.table != other.table, not is_check, max(own_at, other_at), -at
+                    unlike = own.table != other.table, own.name != other.name
+                    rank = table, unlike, max(own_at, other_at), not is_check, -at
                     found.append((rank, (read, other, own)))
     return min(found, key=lambda it: it[0])[1] if found else ()
 
@@ -154,14 +155,15 @@ def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
         if job.protocol in _SQL or not _SENDS_JOB.search(job.name):
             continue
         before = [it for it in statements[:at] if it.actor == job.actor and (it.writes or it.commits)]
-        if not any(it.writes for it in [it for it in before if it.protocol in _SQL][-1:]):
+        write = next((it for it in reversed(before) if it.protocol in _SQL), None)
+        if not (write and write.writes):
             continue
         early = []
         for it in statements[at:]:
             if it.actor != job.actor and len(it.actor) > 1 and it.protocol in _SQL:
                 early.append(it)
             elif it.actor == job.actor and it.commits:
-                return (job, *early[:1], it) if early or it.fault else ()
+                return (job, write, *early[:1], it) if early or it.fault else ()
     return ()
 
 

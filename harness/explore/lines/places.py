@@ -26,7 +26,8 @@ _DRIVERS = re.compile(
     r"^[^/]*(sql|psycopg|pg|postgres|maria|redis|mongo|peewee|tortoise|knex|sequel|orm\b|prisma|kysely|objection"
     r"|bookshelf|bluebird|active(record|support|model)|connection_pool|doctrine|urllib|requests|http|anyio|gevent)"
     r"|^(django/(db|utils)|zope|transaction|database/sql|net|internal|runtime|io|bufio|gorm.io)/|Illuminate/Database/"
-    r"|^(org|com|io)/(postgresql|mariadb|mysql|zaxxer|hibernate|jooq|apache/ibatis|springframework)/"
+    r"|^(org|com|io)/(postgresql|mariadb|mysql|zaxxer|hibernate|jooq|apache/ibatis|mybatis)/"
+    r"|^org/springframework/(aop|cglib|dao|data|jdbc|orm|transaction|util)/"
     r"|^github.com/(jackc|lib|go-sql-driver|jmoiron|redis)/"
 )
 # WordPress keeps its driver among its own files.
@@ -34,7 +35,8 @@ _BUNDLED_DRIVER = re.compile(r"/(class-wpdb|wp-db)\.php$")
 # The frames beyond a server's loop have only started the program.
 _SERVER = re.compile(
     r"(^|/)(socketserver\.py|asyncio/events\.py|(wsgiref|gunicorn|waitress|webrick|puma)/|(celery|rq)/worker"
-    r"|django/core/management/base\.py)"
+    r"|django/core/management/base\.py|org/springframework/web/(method|servlet)"
+    r"|jakarta/servlet|org/apache/catalina)"
 )
 _MOST_FOLDERS = 50_000
 

@@ -38,6 +38,11 @@ def trial_of(rule, *rows, stacks=(), case="pay"):
     [
         (excerpt.CHECK_THEN_WRITE, "serial", [f"A {READ}", f"B {READ}", f"B {INSERT}", f"A {INSERT}"]),
         ("", "serial", [f"A {READ}", f"A {INSERT}", f"B {READ}", f"B {INSERT}"]),
+        (
+            excerpt.CHECK_THEN_WRITE,
+            "serial",
+            [f"A {READ}", f"B {INSERT}", f"B {SET}", f"A {INSERT}", f"A {SET}"],
+        ),
         (excerpt.OVERWRITE, "serial", [f"A {READ}", f"B {SET}", f"A {SET}"]),
         (excerpt.STALE_CHECK, "serial", [f"A {READ}", f"B {ADD}", f"A {ADD}"]),
         ("", "serial", [f"A {READ} FOR UPDATE", f"B {SET}", f"A {SET}"]),
@@ -93,6 +98,7 @@ def places(tmp_path, monkeypatch):
         ("/v/site-packages/api/views.py", "two", "api/views.py"),
         ("/v/site-packages/wiki/views.py", "two", "wiki/views.py"),
         ("org/shop/Pay.java", "", "src/org/shop/Pay.java"),
+        ("org/springframework/samples/Pet.java", "", "org/springframework/samples/Pet.java"),
         ("org/other/Pay.java", "", "org/other/Pay.java"),
     ],
 )
