@@ -73,6 +73,7 @@ _AMBIGUOUS_FIELD, _TABLE = re.compile(AMBIGUOUS), re.compile(OF_TABLES, re.IGNOR
 _PLAIN = re.compile(r"-?\d{1,4}|true|false|\{\}|\[\]|")
 # A colon also separates the parts of a finding's name, as in "serial:POST /new-password:users".
 _FINDING = re.compile(r"\b(?:acknowledged|refused|atomic|serial|alive):(?:\S[^\n=\"'{]*)?\Z")
+_ROUTE = re.compile(r"\b[A-Z]{3,7} /[\w/*.-]*: \Z")
 _TRIALS = re.compile(r"[\d,]+ (?:of [\d,]+ )?trials?\b")
 # Every match of a pattern contains one of these. Few texts do, and this search is many times faster.
 _HINT = re.compile(
@@ -218,7 +219,8 @@ def _is_evidence(found: re.Match[str]) -> bool:
     is_part = re.match(r"[\w-]+:[\w*]", found[0]) and _FINDING.search(
         text, max(found.start() - 300, 0), found.start()
     )
-    if is_part or _TRIALS.match(text, found.start(last)):
+    is_route = _ROUTE.search(text, max(found.start() - 300, 0), found.start(last))
+    if is_part or is_route or _TRIALS.match(text, found.start(last)):
         return True
     if not found.groupdict().get("ambiguous"):
         return False

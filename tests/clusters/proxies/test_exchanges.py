@@ -39,7 +39,7 @@ def test_a_text_matches_the_exchange_that_does_the_work(protocol, at, label):
     [
         ([(b"\x16\x03\x01", b"\x16")], "tls"),
         ([(SSL, b"S")], "tls"),
-        ([(b"", b"220 mail\r\n")], "unknown"),
+        ([(b"", b"+OK mail\r\n")], "unknown"),
         ([(b"GET key\n", b"1\n")], "unknown"),
         ([(b"\0\0\0\2hi", b"\0\0\0\2ho")], "unknown"),
         ([(http("GET /", "Upgrade: websocket\r\n\r\n"), b"HTTP/1.1 101 OK\r\n\r\n")], "unknown"),

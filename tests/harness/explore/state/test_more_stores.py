@@ -26,7 +26,11 @@ def server(kind):
 
 @pytest.mark.parametrize(
     ("kind", "table", "port"),
-    [("smtp", "store:mails", 18471), ("mongodb", "receipts", 18472), ("s3", "store:receipts", 18473)],
+    [
+        ("smtp", "store:mails", 18471),
+        pytest.param("mongodb", "receipts", 18472, marks=pytest.mark.long),
+        pytest.param("s3", "store:receipts", 18473, marks=pytest.mark.long),
+    ],
 )
 def test_a_doubled_receipt_is_found_and_its_twin_passes(kind, table, port, tmp_path):
     if kind in SERVERS:
@@ -58,6 +62,7 @@ def check_random_changes(stores, change, dump, rounds):
         assert (stores.read(), stores.verify(), stores.gaps) == ((), [], [])
 
 
+@pytest.mark.long
 def test_mongodb_is_read_and_reset():
     def change(draw):
         one, n = {"_id": draw.randrange(6)}, draw.randrange(9)
