@@ -20,7 +20,7 @@ _FEW, _MOST = 6, 8
 _SQL = ("postgres", "mysql")
 _CHANGES = re.compile(r"(^|, )(INSERT|UPDATE|DELETE|MERGE|COPY|REPLACE|CALL)\b")
 _SENDS_JOB = re.compile(r"\b([LR]PUSH|XADD|H?PUB(LISH)?|ENQUEUE|PRODUCE)\b", re.IGNORECASE)
-_ADDS = re.compile(r"""(\w+)["`]? ?= ?[\w.("`]*\b\1\b""")
+_ADDS = re.compile(r"""(\w+)["`]? ?= ?(?!(?i:"?excluded|values))[\w.("`]*\b\1\b""")
 
 CHECK_THEN_WRITE = (
     "Both checked before either wrote. A unique index, or a lock before the check, usually mends this."
@@ -114,7 +114,8 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
         texts = [it.text for it in conflict]
         ranks = {it: rank for it, rank in ranks.items() if rank <= 2 or it.commits}
         twins = {(it.actor, it.text): it for it in reversed(statements) if it.text in texts}
-        twins |= {(it.actor, it.text): it for it in conflict}
+        reads = [it for it in statements[: statements.index(conflict[1])] if it.text == texts[0]]
+        twins |= {(it.actor, it.text): it for it in (*reads, *conflict)}
         ranks |= dict.fromkeys(twins.values(), 1) | dict.fromkeys(conflict, 0)
     return ranks
 
@@ -135,18 +136,22 @@ def _conflict(trial: Trial, statements: Sequence[Statement]) -> tuple[Statement,
         at: next((end for end, *whose in commits if end > at and whose == [it.actor, it.target]), at)
         for at, it in writes
     }
-    for other_at, other in writes:
+    for other_at, other in (it for it in writes if it[1].outcome != "no row"):
         for at, read in enumerate(statements[: visible_at[other_at]]):
             if read.actor == other.actor or not read.reads_what(other):
                 continue
             for own_at, own in writes:
                 if own.actor == read.actor and own_at > at and visible_at[own_at] > other_at:
-                    is_check = (read.outcome == "no row") == other.name.startswith("INSERT")
+                    is_check = (read.outcome == "no row") == _only_inserts(other)
                     table = min(_table_rank(trial, own), _table_rank(trial, other))
                     unlike = own.table != other.table, own.name != other.name
-                    rank = table, unlike, max(own_at, other_at), not is_check, -at
+                    rank = table, unlike, max(own_at, other_at), not is_check, read.table != other.table, -at
                     found.append((rank, (read, other, own)))
     return min(found, key=lambda it: it[0])[1] if found else ()
+
+
+def _only_inserts(write: Statement) -> bool:
+    return write.name.startswith("INSERT") and not re.search(r"(?i)\b(DO|KEY) UPDATE\b", write.text)
 
 
 def _early_job(statements: Sequence[Statement]) -> tuple[Statement, ...]:
@@ -200,10 +205,10 @@ def cause_of(trial: Trial) -> tuple[str, Sequence[Statement]]:
         return EARLY_JOB, job[:1]
     if not hits and (conflict := _conflict(trial, excerpt)):
         read, other, own = conflict
-        is_first = own.name.startswith("INSERT") or read.outcome in ("no row", "empty", "0")
+        is_first = _only_inserts(own) or read.outcome in ("no row", "empty", "0")
         if is_first and own.name == other.name and own.protocol in _SQL:
             return CHECK_THEN_WRITE, [own, read]
-        overwrites = own.table == other.table and re.match(r"UPDATE|H?M?SET", own.name)
+        overwrites = own.table == other.table and re.search(r"(?i)\bUPDATE\b|^H?M?SET", own.text)
         return OVERWRITE if overwrites and not _ADDS.search(own.text) else STALE_CHECK, [own, read]
     return _in_parts(trial.finding, writes) if trial.finding and hits and writes else "", hits or writes
 

@@ -14,6 +14,7 @@ from crosswind.reports.exploration.result import Message, Trial
 
 READ, INSERT, COMMIT = "SELECT n FROM t", "INSERT INTO t VALUES (?)", "COMMIT of INSERT t"
 SET, ADD = "UPDATE t SET n = ?", "UPDATE t SET n = n - ?"
+UPSERT = f"{INSERT} ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n"
 DRIVER = ["/v/site-packages/psycopg/cursor.py", 9, "execute", "wait()"]
 
 
@@ -43,6 +44,7 @@ def trial_of(rule, *rows, stacks=(), case="pay"):
             "serial",
             [f"A {READ}", f"B {INSERT}", f"B {SET}", f"A {INSERT}", f"A {SET}"],
         ),
+        (excerpt.OVERWRITE, "serial", [f"A {READ}", f"B {UPSERT}", f"A {UPSERT}"]),
         (excerpt.OVERWRITE, "serial", [f"A {READ}", f"B {SET}", f"A {SET}"]),
         (excerpt.STALE_CHECK, "serial", [f"A {READ}", f"B {ADD}", f"A {ADD}"]),
         ("", "serial", [f"A {READ} FOR UPDATE", f"B {SET}", f"A {SET}"]),
