@@ -465,6 +465,12 @@ def _of_transactions(kind: str, summary: str) -> Judge:
     )
 
 
+def _phantom(history: History, request: Request) -> Verdict:
+    from crosswind.checkers.transactions.phantom import phantom
+
+    return phantom(history, limits=request.limits, **request.options)
+
+
 def _classic(classic: Classic, history: History, request: Request) -> Verdict:
     options = dict(request.options)
     keyed, initial = options.pop("keyed", None), options.pop("initial", None)
@@ -531,6 +537,9 @@ JUDGES: dict[str, Judge] = {
     for one in (
         *map(_of_objects, LINEAR_MODELS.values()),
         *(_of_transactions(kind, _TRANSACTIONS[kind]) for kind in KINDS),
+        replace(
+            _of_transactions("phantom", "transactions that read ranges and change their rows"), judge=_phantom
+        ),
         *map(_of_classic, CLASSICS.values()),
     )
 }

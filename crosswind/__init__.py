@@ -53,6 +53,7 @@ if TYPE_CHECKING:
         Redis,
         Stub,
     )
+    from crosswind.system.sql.client import SqlClient
 
 __all__ = [
     "Anomaly",
@@ -88,6 +89,7 @@ __all__ = [
     "RehearsalError",
     "Result",
     "Rules",
+    "SqlClient",
     "Start",
     "Stub",
     "System",
@@ -121,6 +123,7 @@ _HOMES = {
     "reports.exploration.result": ("Exploration",),
     "reports.stored.record": ("RecordError",),
     "system.interface": ("Compacted", "Fail", "Fault", "Node", "Start", "System"),
+    "system.sql.client": ("SqlClient",),
     "system.program": ("Program",),
     "system.servers": (
         "External",

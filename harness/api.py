@@ -54,6 +54,7 @@ def run(
     first_key: int | None = None,
     value_bytes: int = 0,
     quiet_s: float = 0.0,
+    sql_variations: str | None = None,
 ) -> Result:
     """Test a system under load and faults, and return the `Result`. Raise `AssertionError` unless the run passes.
 
@@ -91,6 +92,7 @@ def run(
     first_key:    the number in the name of the first key; None: drawn from the seed
     value_bytes:  write texts of up to this size to registers, if `Client.max_value_bytes` allows; 0: integers
     quiet_s:      how long nothing asks the nodes before the final reads
+    sql_variations: how a `SqlClient` varies its statements: "plain", or such as "tables+pauses"; None: by the seed
     """
     # The keywords that are fields of a plan go there as they are, but for those that are converted below.
     options = {name: value for name, value in locals().items() if name in _FIELDS}

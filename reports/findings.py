@@ -23,6 +23,7 @@ from crosswind.reports.rows import (
     time_of,
 )
 from crosswind.reports.rules import FAILED_CHECK, QUOTING, RULES, rule_of
+from crosswind.reports.stored.statements import statements_of
 
 __all__ = ["RULES", "Consequence", "Finding", "Row", "call_row", "counted", "find", "log_indices", "rows_of"]
 
@@ -98,6 +99,7 @@ class Finding:
     loss: Loss | None = None
     crash: FaultWindow | None = None
     workload: str = ""
+    sql: Sequence[str] = ()
 
     @property
     def point(self) -> str:
@@ -282,6 +284,7 @@ def _finding(measured: Measured, number: int, verdict: Verdict, anomaly: Anomaly
         loss=loss,
         crash=_crash(measured, _cited(anomaly), time_ns, loss),
         workload=verdict.workload,
+        sql=[*map(words.visible, statements_of(verdict, anomaly))],
     )
 
 

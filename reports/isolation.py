@@ -14,6 +14,8 @@ _BUDGET_S, _MOST_OPS = 6.0, 200_000
 
 def name_of(verdict: Verdict, anomaly: Anomaly) -> str:
     """Return the common name of an anomaly of transactions; "" for any other anomaly."""
+    if verdict.checker == "phantom" and anomaly.cycle and anomaly.kind.startswith(("G2", "G-")):
+        return anomaly.kind if "-item" in anomaly.kind else f"phantom ({anomaly.kind})"
     if verdict.evidence.get("kind") not in KINDS:
         return ""
     from crosswind.checkers.transactions.strongest import common_name

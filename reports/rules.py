@@ -71,7 +71,7 @@ _NAMES = {
     "What goes into a queue comes out once": "total-queue",
     "Every increment counts once": "counter-bounds counter-final",
     "Transfers keep the sum of all balances": "bank",
-    "Transactions keep to the consistency model": "list-append rw-register",
+    "Transactions keep to the consistency model": "list-append rw-register phantom",
     "Generated ids are all different": "unique-ids",
 }
 RULES = {name: rule for rule, names in _NAMES.items() for name in names.split()}

@@ -27,6 +27,7 @@ _LIST_EDGE = 3
 _TEXT_LIMIT = 200
 _MESSAGE_LIMIT = 1_000
 _LONG_READ = 8
+_OF_ROWS = ("insert", "delete", "move")
 _MICRO_OPERATIONS = 8
 _LONGEST_SECRET = 512
 _LONG_WORD = re.compile(r"\S{120,}")
@@ -166,7 +167,7 @@ def _own(call: Call, most: int) -> str:
 
 def _described(call: Call) -> str:
     f, asked, done = call.invoke.f, call.invoke.value, call.completion
-    if isinstance(asked, list) and asked and isinstance(asked[0], list) and is_transaction(asked):
+    if isinstance(asked, list) and asked and isinstance(asked[0], list) and all(map(_is_micro, asked)):
         answered = done.value if done is not None and call.type == "ok" and done.value else asked
         return "; ".join(map(_micro, answered[:_MICRO_OPERATIONS])) + (
             f"; … {len(answered) - _MICRO_OPERATIONS} more" if len(answered) > _MICRO_OPERATIONS else ""
@@ -215,8 +216,14 @@ def _is_of_log(asked: list[Any]) -> bool:
     return all(isinstance(micro, list) and micro[:1] in (["send"], ["poll"]) for micro in asked)
 
 
+def _is_micro(one: Any) -> bool:
+    return is_transaction([one]) or (isinstance(one, list) and len(one) == 3 and one[0] in _OF_ROWS)
+
+
 def _micro(one: Sequence[Any]) -> str:
     f, key, *rest = one
+    if f in _OF_ROWS:
+        return f"{f} {_compact(key)}" + (f" to {_compact(rest[0])}" if f == "move" else "")
     if f == "r":
         return f"read {_compact(key)}" + (f" → {_compact(rest[0])}" if rest and rest[0] is not None else "")
     return f"{'write' if f == 'w' else f} {_compact(rest[0] if rest else None)} to {_compact(key)}"

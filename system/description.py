@@ -7,7 +7,7 @@ import shutil
 import sys
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, fields, replace
-from functools import cached_property
+from functools import cached_property, partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,8 @@ from typing import Any
 from crosswind.system.interface import System
 from crosswind.system.servers import External
 from crosswind.system.spelling import UNKNOWN, is_close, is_used
+from crosswind.system.sql.client import SqlClient
+from crosswind.system.sql.schema_changes import SCHEMA_CHANGES, change_schema
 
 Hook = Callable[..., Any]
 _MAX_VALUE = "max_value_bytes"
@@ -92,6 +94,8 @@ class Description:
         if isinstance(system, Description):
             return system
         said = {name: value for name in KNOWN if (value := getattr(system, name, None)) is not None}
+        if _is_sql(said.get("Client")):
+            said.setdefault("maintenance", (*SCHEMA_CHANGES,))
         has_parts = said.keys().isdisjoint(("start", "compose", "nodes"))
         roles = said["roles"] if has_parts and isinstance(said.get("roles"), Mapping) else {}
         return cls(system, {role: cls.of(_ready_made(part)) for role, part in roles.items()}, **said)
@@ -133,6 +137,10 @@ class Description:
         return None not in (self.members, self.remove, self.add)
 
     @property
+    def has_sql(self) -> bool:
+        return _is_sql(self.Client)
+
+    @property
     def has_actions(self) -> bool:
         return bool(self.maintenance) and not callable(self.maintenance)
 
@@ -156,6 +164,8 @@ class Description:
     def method(self, name: object) -> Hook | None:
         """Return the system's method with this name, such as a maintenance action; None if there is no such method."""
         found = getattr(self.source, name, None) if isinstance(name, str) else None
+        if found is None and self.has_sql and str(name) in SCHEMA_CHANGES:
+            return partial(change_schema, self.Client, str(name))
         return found if callable(found) else None
 
     @property
@@ -202,6 +212,10 @@ def lacks(name: str) -> bool:
 def is_package(name: str) -> bool:
     """Return whether `name` is a package or module that the current Python interpreter can import."""
     return name.isidentifier() and (spec := find_spec(name)) is not None and spec.origin is not None
+
+
+def _is_sql(client: object) -> bool:
+    return isinstance(client, type) and issubclass(client, SqlClient)
 
 
 def _ready_made(role: object) -> object:
@@ -254,7 +268,9 @@ def _misspelled(
 def _is_from_library(kind: type) -> bool:
     file = getattr(sys.modules.get(kind.__module__), "__file__", None) or ""
     return (
-        kind is System or kind.__module__.partition(".")[0] in sys.stdlib_module_names or "-packages/" in file
+        kind in (System, *SqlClient.__mro__)
+        or kind.__module__.partition(".")[0] in sys.stdlib_module_names
+        or "-packages/" in file
     )
 
 

@@ -7,6 +7,7 @@ from crosswind.workloads.bank import Banks
 from crosswind.workloads.counter import Counters
 from crosswind.workloads.lock import Locks
 from crosswind.workloads.log import Logs
+from crosswind.workloads.phantom import Phantoms
 from crosswind.workloads.queue import Queues
 from crosswind.workloads.register import Registers
 from crosswind.workloads.rw_register import RegisterTransactions
@@ -19,10 +20,24 @@ from crosswind.workloads.workload import Workload
 
 _ALL: tuple[type[Workload], ...] = (
     *(Lists, Registers, Objects),
-    *(Sets, Counters, Queues, Locks, Banks, Transactions, RegisterTransactions, UniqueIds, Watches, Logs),
+    *(
+        Sets,
+        Counters,
+        Queues,
+        Locks,
+        Banks,
+        Transactions,
+        RegisterTransactions,
+        Phantoms,
+        UniqueIds,
+        Watches,
+        Logs,
+    ),
 )
 
 # One object serves one run: WORKLOADS[name]() makes it.
 WORKLOADS: dict[str, type[Workload]] = {workload.name: workload for workload in _ALL}
 # Those that take --consistency.
-TRANSACTIONAL = frozenset(name for name, workload in WORKLOADS.items() if issubclass(workload, Transactions))
+TRANSACTIONAL = frozenset(
+    name for name, workload in WORKLOADS.items() if issubclass(workload, Transactions | Phantoms)
+)

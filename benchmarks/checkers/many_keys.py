@@ -48,6 +48,7 @@ def _round(model: str, key: int, n: int) -> list[Step]:
         "fenced-mutex": [look("acquire", n), change("release", None)],
         "list-append": [txn(change("append", n)), txn(look("r", so_far))],
         "rw-register": [txn(change("w", n)), txn(look("r", n))],
+        "phantom": [txn(("insert", [at, None], [at, None])), txn(("r", [[at, at], None], [[at, at], [at]]))],
         "log": [txn(("send", [key, n], [key, [n, n]])), txn(("poll", [], [{key: [[n, n]]}]))],
         "unique-ids": [look("generate", n), look("generate", -n)],
         "watch": [("publish", at, at), ("poll", None, [{"from": at, "events": [[at, at]]}])],

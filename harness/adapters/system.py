@@ -63,6 +63,9 @@ from crosswind.reports.secrets import learn, learn_settings
 from crosswind.system import SYSTEMS
 from crosswind.system.description import Description
 from crosswind.system.loading import WORKLOAD, LoadError, fresh, is_own, load, name_of
+from crosswind.system.sql import variations
+from crosswind.system.sql.client import mistake_in
+from crosswind.system.sql.schema_changes import SCHEMA_CHANGES
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.answers import ShapeError, expect_returns
 from crosswind.workloads.log import Logs
@@ -118,6 +121,9 @@ class Subject(System[Described]):
         if not isinstance(most := self.description.max_value_bytes, int):
             raise PlanError(f"--system={word}: Client.max_value_bytes is {most!r}; expected a whole number")
         self.max_value_bytes = most
+        self.has_sql = self.description.has_sql
+        if self.has_sql and (mistake := mistake_in(self.description.Client)):
+            raise PlanError(f"--system={word}: {mistake}")
 
     @property
     def pace(self) -> float:
@@ -148,6 +154,12 @@ class Subject(System[Described]):
                     self.description, _names(self.description, nodes)
                 )
         return self._layouts[nodes]
+
+    def sql_variations(self, plan: Plan) -> tuple[str, ...]:
+        """Return the variations that the SQL client uses in a run."""
+        if plan.sql_variations is not None:
+            return variations.parsed(plan.sql_variations)
+        return variations.drawn(plan.seed, self.description.Client.variations) if self.has_sql else ()
 
     def where(self, plan: Plan) -> str:
         return self.name
@@ -304,7 +316,12 @@ class Subject(System[Described]):
         if name == Maintenance.name:
             with self._refusing():
                 actions = actions_of(self.description)
-            return Maintenance([*actions], [it for it, (_, takes) in actions.items() if "restart" in takes])
+            layout = self.layout(NODES)
+            served = {layout.roles[node] for node in layout.served}
+            restarting = [it for it, (_, takes) in actions.items() if "restart" in takes]
+            return Maintenance(
+                [*actions], restarting, dict.fromkeys(SCHEMA_CHANGES if self.has_sql else (), served)
+            )
         if name == Upgrade.name:
             return self._upgrade()
         if not does_of(name).also_alone:
@@ -367,6 +384,10 @@ class Subject(System[Described]):
 
     def phases_of(self, cluster: Described, load: Load, watch: Watch) -> _Phases:
         expect_returns(self.description.Client, {name for it in load.loads for name in it.workload.answers})
+        if self.has_sql:
+            chosen = self.sql_variations(load.plan)
+            load.facts["sql_variations"] = variations.joined(chosen)
+            cast(_Clients, load.clients).sql = load.plan.seed, chosen
         return _Phases(cluster, AroundLoad(cluster, load, watch), self.pace)
 
     def mistake(self, crash: BaseException) -> BaseException:
@@ -392,6 +413,7 @@ class Subject(System[Described]):
 
 class _Clients(Clients):
     has_sessions = False
+    sql: tuple[int, tuple[str, ...]] | None = None  # the seed and the variations of the SQL client
 
     def __init__(self, subject: Subject, cluster: Described) -> None:
         self._word, self._cluster = subject.word, cluster
@@ -416,6 +438,8 @@ class _Clients(Clients):
     def make(self, slot: Slot, process: int) -> Client:
         client = self._cluster.client(slot.site, client_id=f"p{process}", pinned=slot.pinned)
         client.extend_timeouts(slot.extra_s)
+        if self.sql is not None:
+            client.use_sql(f"{self.sql[0]}/sql/{process}", self.sql[1])
         if self._processes is not None:
             client.construct_with(self._processes.client)
         return client

@@ -30,6 +30,7 @@ from crosswind.clusters.user.options import Options
 from crosswind.system.description import Description
 from crosswind.system.interface import Fail, Node
 from crosswind.system.loading import load
+from crosswind.system.sql.connection import SqlConnection, UnsupportedSqlError
 from crosswind.workloads.answers import plain
 
 _MAIN = f"import sys; sys.path[:] = sys.argv[3:]; from {__name__} import serve; serve(*sys.argv[1:3])"
@@ -113,6 +114,7 @@ class _StandIn:
         self._pool, self._number, self._channel = pool, number, channel
         self._nodes, self._routes = nodes, routes
         self.close = channel.close
+        self.statements: list[str] = []
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         return partial(self._ask, name)
@@ -120,7 +122,7 @@ class _StandIn:
     def _ask(self, method: str, *arguments: Any) -> Any:
         try:
             self._channel.send((method, arguments))
-            result, error, node, seen, self._pool.cpu_s[self._number] = self._channel.receive()
+            result, error, node, seen, statements, self._pool.cpu_s[self._number] = self._channel.receive()
         except (OSError, EOFError):
             raise ClusterError(_ENDED) from None
         except Exception as problem:
@@ -130,6 +132,7 @@ class _StandIn:
             ) from None
         self.node = self._nodes.get(node)
         self._routes.merge(seen)
+        self.statements += statements
         if error is None:
             return result
         name, listed, text, trace = error
@@ -139,9 +142,9 @@ class _StandIn:
 
 
 def _listed(system: Description) -> tuple[type[Exception], ...]:
-    """Return the exception classes that mark an operation as failed or as uncertain."""
+    """Return the exception classes that mark an operation as failed, unsupported or uncertain."""
     options = Options.of(system)
-    return Fail, *options.failed, *UNCERTAIN, *options.uncertain
+    return Fail, UnsupportedSqlError, *options.failed, *UNCERTAIN, *options.uncertain
 
 
 @cache
@@ -182,14 +185,23 @@ class _Server:
             result, (client, error) = None, self._call(self._make, nodes[given], routes.nodes())
             if hasattr(client, "close"):
                 stack.callback(self._call, client.close)
+            statements: list[str] = []
             while True:
                 node = getattr(client, "node", None)
-                rest = error, node.name if isinstance(node, Node) else None, routes.seen, time.process_time()
+                rest = (
+                    error,
+                    node.name if isinstance(node, Node) else None,
+                    routes.seen,
+                    statements,
+                    time.process_time(),
+                )
                 try:
                     channel.send((result, *rest))
                 except (pickle.PicklingError, TypeError, AttributeError):  # such as a generator
                     channel.send((plain(result), *rest))
                 method, arguments = channel.receive()
+                if isinstance(client, SqlConnection):
+                    client.statements = statements = []
                 result, error = self._call(getattr(client, method), *arguments)
 
     def _call(self, function: Callable[..., Any], *arguments: Any) -> tuple[Any, object]:

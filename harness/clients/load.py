@@ -14,7 +14,7 @@ from crosswind.checkers.history import Op
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import CONNECT_FASTER
 from crosswind.checkers.shared import prefix_of
-from crosswind.clusters.user.clients.client import SlowConnect
+from crosswind.clusters.user.clients.client import SlowConnect, UserClient
 from crosswind.clusters.user.clients.threads import Work, run_in_threads, sleep_until_done
 from crosswind.harness.clients.drain import Drained, run_drain
 from crosswind.harness.clients.history_file import Entry
@@ -75,10 +75,10 @@ class Load:
         numbers = range(part * plan.concurrency // parts, (part + 1) * plan.concurrency // parts)
         self.workload = workload
         self._by_role = {"": workload.beside() if workload.beside else workload, workload.role: workload}
-        self._clients = clients or cast(Any, plan.subject).clients(cluster)
+        self.clients = clients or cast(Any, plan.subject).clients(cluster)
         self._recorder = recorder
         self._draws = Random(f"{plan.seed}/workload/{workload.name}")
-        sites = self._clients.sites(workload.role)
+        sites = self.clients.sites(workload.role)
         self._site = next(iter(sites))
         self._slots = [Slot.of(number, sites, workload.role) for number in numbers]
         if workload.beside:
@@ -102,11 +102,11 @@ class Load:
 
     @property
     def _threaded(self) -> bool:
-        return self._clients.blocking and getattr(self.workload, "threaded", False)
+        return self.clients.blocking and getattr(self.workload, "threaded", False)
 
     def client_processes(self) -> AbstractAsyncContextManager[None]:
         """Return a context manager that runs the clients in as many separate processes as the plan asks for."""
-        return self._clients.in_processes(self.plan.client_processes)
+        return self.clients.in_processes(self.plan.client_processes)
 
     async def run(self, stop: asyncio.Event, *, measure: bool = False) -> None:
         """Run the load until `stop` is set.
@@ -117,7 +117,7 @@ class Load:
         try:
             async with asyncio.TaskGroup() as group:
                 if measure:
-                    self.meter = RateMeter(self.plan, self._recorder, self._clients.cpu_s)
+                    self.meter = RateMeter(self.plan, self._recorder, self.clients.cpu_s)
                     group.create_task(self.meter.watch(stopped))
                 for other in self.loads[1:]:
                     other.meter = self.meter
@@ -235,7 +235,7 @@ class Load:
                     kind = self._insisted.type
                     if kind == "ok":
                         done, deadline = done + 1, now_s() + deadline_s
-                    elif kind == "fail" or (kind == "info" and not self._clients.has_sessions):
+                    elif kind == "fail" or (kind == "info" and not self.clients.has_sessions):
                         await asyncio.sleep(PAUSE_S)
         return done
 
@@ -246,7 +246,7 @@ class Load:
 
     def unrecorded_client(self, node: str) -> Client:
         """Return a client that begins at this node. The history does not record what is done with it."""
-        return self._clients.make(Slot(0, node), self._new_process())
+        return self.clients.make(Slot(0, node), self._new_process())
 
     def probes(self) -> dict[str, Callable[..., Operation]]:
         """Return {"write": function, "read": function}, where each function generates one operation for a client.
@@ -262,8 +262,8 @@ class Load:
         is_load = slot.role == self.workload.role
         mean_s = self.plan.concurrency / self.plan.least_rate if is_load else COMMANDS_EVERY_S
         # Sessions make this safe: a late command has no effect once a later one was applied.
-        goes_on = slot.retry and not slot.role and self._clients.has_sessions
-        catch_up_s = 0.0 if self._clients.has_sessions else CATCH_UP_S
+        goes_on = slot.retry and not slot.role and self.clients.has_sessions
+        catch_up_s = 0.0 if self.clients.has_sessions else CATCH_UP_S
         now_s, meter = self._now_s, self.meter if is_load else None
         due = now_s() + pace.random() * mean_s
         process = slot.number
@@ -310,12 +310,12 @@ class Load:
             await asyncio.wait((self._stopped,), timeout=seconds)
 
     def _back_off_s(self, client: Client, answer: Entry) -> float:
-        if self._clients.has_sessions:
+        if self.clients.has_sessions:
             return 0.0
         return 0.0 if answer.type == "fail" and getattr(client, "connected", True) else RECONNECT_S
 
     async def _open(self, slot: Slot, process: int) -> Client | None:
-        client = self._clients.make(slot, process)
+        client = self.clients.make(slot, process)
         no_session: tuple[type[Exception], ...] = (Fail, *client.uncertain)
         try:
             await client.open(OPEN_TIMEOUT_S)
@@ -380,6 +380,9 @@ class Load:
             # Cancelled, or a bug in the client: what became of the operation is not known either way.
             record(process, "info", f, value, slot.pinned, error=repr(broken))
             raise
+        finally:
+            if isinstance(client, UserClient) and client.statements:
+                self._recorder.record_statements(asked.index, client.statements)
         answer = record(process, "ok", f, seen, client.node, None, client.index, flush=flush)
         if operation == workload.write:
             self.last_write = value

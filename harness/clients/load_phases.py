@@ -15,6 +15,7 @@ from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.overlap import expect_apart
 from crosswind.harness.clients.rereads import SPARE_CLIENTS, Rereads
 from crosswind.harness.clients.roll_call import RollCall
+from crosswind.harness.clients.sql_tables import reset_tables
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.watch import Watch
@@ -50,6 +51,8 @@ class AroundLoad:
     async def begin(self, deadline_s: float) -> None:
         """Make sure that the workloads can run, and can share the system. Raises RehearsalError."""
         methods, nodes = self._cluster.description.client_methods, self._cluster.layout.served
+        if self._cluster.description.has_sql:
+            await reset_tables(next(iter(self._calls)), nodes, deadline_s)
         for load in self._calls:
             if isinstance(workload := load.workload, Deleting):
                 deletes = await decide_deletes(load, workload, methods, nodes, deadline_s)

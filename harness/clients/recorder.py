@@ -10,12 +10,15 @@ from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
+
+import msgspec
 
 from crosswind.checkers.history import NEMESIS, Op, OpType
 from crosswind.checkers.online.outcomes import outcome_of
 from crosswind.harness.clients.history_file import Entry, HistoryFile
 from crosswind.reports.stored.record import RecordError
+from crosswind.reports.stored.statements import STATEMENTS
 
 RECENT = 10_000  # invocations whose times are kept, for the current rate
 
@@ -41,12 +44,21 @@ class Recorder:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
         self._file: HistoryFile | None = None
+        self._statements: BinaryIO | None = None
         self._lock = threading.Lock()
         self._invoked_ns: deque[int] = deque(maxlen=RECENT)
 
     def write_to(self, path: Path) -> None:
         """Write each operation to this file as it is recorded, and keep none. Recording may then raise RecordError."""
         self._file = HistoryFile(path)
+        self._statements_path = path.with_name(STATEMENTS)
+
+    def record_statements(self, invocation: int, statements: list[str]) -> None:
+        """Save the SQL of an operation beside the history. No verdict needs it, so a failed write is ignored."""
+        with self._lock, contextlib.suppress(OSError, ValueError):
+            if self._file is not None:
+                self._statements = self._statements or self._statements_path.open("wb")
+                self._statements.write(msgspec.json.encode([invocation, statements]) + b"\n")
 
     def flush(self) -> None:
         with self._lock:
@@ -57,6 +69,9 @@ class Recorder:
         with self._lock:
             if self._file is not None:
                 self._file.close()
+            if self._statements is not None:
+                with contextlib.suppress(OSError):
+                    self._statements.close()
 
     def rate(self) -> int:
         """Return how many operations a second the clients have lately invoked."""

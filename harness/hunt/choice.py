@@ -37,6 +37,7 @@ from crosswind.reports.hunt.journal import (
 )
 from crosswind.reports.hunt.names import NO_FAULT, Name, harms
 from crosswind.system.loading import is_own
+from crosswind.system.sql import variations
 
 T = TypeVar("T")
 CRASH_POINT = "crash-point"
@@ -206,6 +207,13 @@ class Chooser:
 
         most_s: the limit for the run's load and its quiet time together
         """
+        mix, system = self._choose(number, most_s), self._space.system
+        if mix is None or not system.has_sql:
+            return mix
+        chosen = variations.drawn(mix.seed, system.description.Client.variations)
+        return replace(mix, sql_variations=variations.joined(chosen))
+
+    def _choose(self, number: int, most_s: float) -> Mix | None:
         space, rng = self._space, Random(f"{self._space.options.seed}/hunt/{number}")
         possible = [(fault, nodes) for fault, nodes in space.alone if self._workloads([fault], nodes)]
         calm = [nodes for fault, nodes in possible if fault == NO_FAULT]

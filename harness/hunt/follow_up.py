@@ -28,6 +28,7 @@ from crosswind.reports.hunt.groups import Case
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
 from crosswind.reports.hunt.names import harms
 from crosswind.system.loading import name_of
+from crosswind.system.sql import variations
 
 # SHRINKS: the most smaller runs that may pass, if the failure always comes back.
 REPEATS, SHRINKS = 3, 16
@@ -160,7 +161,7 @@ def _packed(faults: Sequence[Fault]) -> list[Fault]:
 
 def _conditions(attempt: Attempt) -> set[object]:
     faults = {(step["number"], step["nemesis"]) for step in attempt.schedule or ()}
-    return {*attempt.mix.workloads, *attempt.mix.shapes, *faults}
+    return {*attempt.mix.workloads, *attempt.mix.shapes, *attempt.mix.variations, *faults}
 
 
 def _smaller(
@@ -193,6 +194,8 @@ def _smaller(
     yield narrow, only(kinds[:1])
     yield from alone[1:2]
     yield narrow, []
+    for chosen in ([], *_halving(mix.variations)) if mix.variations else ():
+        yield structs.replace(narrow, sql_variations=variations.joined(chosen)), faults
     if case.is_at_point:
         yield from ((mix, [_off_point(plan, it, early=early) for it in faults]) for early in (False, True))
     for fewer in _halving(kinds):

@@ -33,6 +33,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.reports.spans import leaderships
 from crosswind.reports.stored.record import RecordError, Run
+from crosswind.reports.stored.statements import with_statements
 from crosswind.reports.terminal.overrun import overrun
 from crosswind.reports.terminal.rate import shortfall
 from crosswind.system import ORCHESTRATOR
@@ -83,7 +84,7 @@ def judge(run: Run, crash: str | None = None, **options: Any) -> list[Verdict]:
         verdicts, crash = [*map(_in_doubt, verdicts)], lost
     if crash is not None:
         verdicts.insert(0, Verdict("run", Validity.UNKNOWN, f"the run did not finish: {crash}"))
-    return _with_warnings(verdicts, run.history)
+    return with_statements(run, _with_warnings(verdicts, run.history))
 
 
 def _lost_machines(facts: Mapping[str, Any]) -> str:

@@ -38,6 +38,7 @@ from crosswind.nemesis.pairs import OTHERS, Pair, is_aimed, kinds_in, ways, why_
 from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
+from crosswind.system.sql import variations
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.padding import LEAST_BYTES
 from crosswind.workloads.workload import Shape
@@ -100,6 +101,7 @@ class Plan:
     may_skip: bool = field(default=False, kw_only=True, compare=False)
     not_given: tuple[str, ...] = field(default=(), kw_only=True)
     turns: tuple[str, ...] = field(default=(), kw_only=True)
+    sql_variations: str | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         self._fill_in()
@@ -120,7 +122,7 @@ class Plan:
             if TRANSACTIONAL.isdisjoint(self.workloads):
                 raise PlanError(
                     f"--consistency={self.consistency} --workload={self.workload}:"
-                    " only txn and rw-register have this option"
+                    " only txn, rw-register and phantom have this option"
                 )
         try:
             for word in self.checks:
@@ -230,6 +232,15 @@ class Plan:
                 raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
 
     def _check_shape(self) -> None:
+        if self.sql_variations is not None:
+            if not self.subject.has_sql:
+                raise PlanError(
+                    "--sql-variations: only a Client that extends crosswind.SqlClient has this option"
+                )
+            chosen = variations.parsed(",".join(split_names(self.sql_variations)))
+            for name in chosen:
+                known("sql-variations", name, variations.VARIATIONS)
+            object.__setattr__(self, "sql_variations", variations.joined(chosen))
         for name, kind, least, most in (
             ("keys", int, 1, shapes.MOST_KEYS),
             ("first_key", int, 0, 2**62),
@@ -459,10 +470,12 @@ class Planner(Protocol):
     least_time_s: the default length of a run with faults, before it is scaled by `pace`
     max_value_bytes: the size of the largest value that the system's client accepts; 0 means only integers
     has_networks: whether the system's nodes can run on hosts or behind proxies
+    has_sql:      whether the system uses the SQL client
     """
 
     least_time_s: float
     has_networks: bool = False
+    has_sql: bool = False
     max_value_bytes: int = 0
 
     @property

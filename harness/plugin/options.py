@@ -39,7 +39,7 @@ RUNS_FLAG = "--crosswind-runs"
 GROUPS = {
     "usual flags": "system=SYSTEM workload=NAMES nemesis=NAMES time-limit=DURATION seed nodes fail-fast",
     "faults": "schedule=RUN back-to-back stretch=FACTOR",
-    "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION client-processes",
+    "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
     "where the nodes run": "network=KIND ssh=MACHINES",
     "only for the included orchestrator": "cluster=KIND attach mutant=NAME",
@@ -176,6 +176,9 @@ OPTIONS = (
     Option("keys", _INT, True, "keys in use at a time: 1 for a hot key, or thousands (default 4 or 5)"),
     Option("first-key", _INT, True, "the number in the first key's name (default: drawn from the seed)"),
     Option("value-bytes", _INT, True, "write texts of up to this size to registers (default 0: integers)"),
+    Option(
+        "sql-variations", str, True, "of a SqlClient: plain, or such as tables+pauses (default: by the seed)"
+    ),
     Option(
         "quiet-time",
         _time,

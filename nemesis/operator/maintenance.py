@@ -45,6 +45,7 @@ class Maintenance(BaseNemesis):
 
     actions:    the names of the actions to plan
     restarting: the names of the actions that take the argument `restart`
+    roles:      {action: the roles that its argument `node` may have}; by default any
     """
 
     name = "maintenance"
@@ -55,8 +56,13 @@ class Maintenance(BaseNemesis):
     # action: "" stands for the system's actions in turn
     options = {"action": Text(), "pick": PICK, "seed": Range(0, 2**32)}
 
-    def __init__(self, actions: Sequence[str] = ("",), restarting: Collection[str] = ()) -> None:
-        self._actions, self._restarting = actions, restarting
+    def __init__(
+        self,
+        actions: Sequence[str] = ("",),
+        restarting: Collection[str] = (),
+        roles: Mapping[str, Collection[str]] | None = None,
+    ) -> None:
+        self._actions, self._restarting, self._roles = actions, restarting, roles or {}
 
     def plan(self, rng: Random, setting: Setting, first: int) -> list[Step]:
         windows = bursts(rng, setting.time_limit_s, LENGTHS, GAP_S)
@@ -91,7 +97,7 @@ class Maintenance(BaseNemesis):
             force.injected[step.number] = evidence = Evidence(False, (), said, {"action": name, "bug": said})
             return evidence
         function, takes = actions[name]
-        chosen = await _choose(cluster, step, takes)
+        chosen = await _choose(cluster, step, takes, self._roles.get(name, ()))
         if lacking := [word for word, nodes in chosen.items() if not nodes]:
             said = f"{name} was skipped: no {lacking[0]} was available for it"
             force.injected[step.number] = evidence = Evidence(False, (), said, {"action": name})
@@ -110,13 +116,16 @@ class Maintenance(BaseNemesis):
         return begun if isinstance(begun, Evidence) else await begun
 
 
-async def _choose(cluster: CanMaintain, step: Step, takes: Sequence[str]) -> dict[str, tuple[str, ...]]:
+async def _choose(
+    cluster: CanMaintain, step: Step, takes: Sequence[str], roles: Collection[str]
+) -> dict[str, tuple[str, ...]]:
     """Choose the nodes for the action's parameters `leader` and `node`, if the action has them.
 
     Do not wait for a suitable node, since waiting would delay other faults.
     """
     leader = await cluster.leader() if "leader" in takes else None
     absent = {*in_force(cluster).silenced, leader}
+    absent |= {node for node in cluster.nodes if roles and cluster.node(node).role not in roles}
     others = [node for node in aimed_at(cluster, step.aim) if node not in absent]
     chosen = {"leader": (leader,) if leader else (), "node": drawn(others, step.options["pick"], 1)}
     return {word: nodes for word, nodes in chosen.items() if word in takes}

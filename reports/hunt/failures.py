@@ -42,6 +42,7 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
         [step for step in run.meta["schedule"] if step["number"] in before],
         finding.step if finding.step is not None else _likeliest(run, finding, before),
         own,
+        tuple(finding.sql),
     )
 
 

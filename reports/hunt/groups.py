@@ -106,7 +106,11 @@ def _explains(shrunk: Case, other: Case) -> bool:
 
 def _size(outcome: Outcome) -> tuple[int, bool, int]:
     failure, mix = failure_of(outcome), outcome.attempt.mix
-    return failure.faults, bool(failure.name.place), len(mix.workloads) + len(mix.shapes)
+    return (
+        failure.faults,
+        bool(failure.name.place),
+        len(mix.workloads) + len(mix.shapes) + len(mix.variations),
+    )
 
 
 def _cases(outcomes: Sequence[Outcome]) -> list[Case]:

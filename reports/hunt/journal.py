@@ -69,13 +69,15 @@ class Mix(Struct, frozen=True):
     quiet_s: float = 0.0
     stretch: float = 1.0
     turns: tuple[str, ...] = ()
+    sql_variations: str | None = None
 
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{'s' * (self.nodes > 1)}"
         faults = (
             f"{len(self.turns)} pairs of faults" if self.turns[1:] else "+".join(self.turns or self.nemeses)
         )
-        return ", ".join([self.workload, faults, nodes, *self.shapes])
+        sql = [f"SQL: {self.sql_variations}"] if self.sql_variations else []
+        return ", ".join([self.workload, faults, nodes, *self.shapes, *sql])
 
     @property
     def takes_turns(self) -> bool:
@@ -85,6 +87,11 @@ class Mix(Struct, frozen=True):
     @property
     def workloads(self) -> tuple[str, ...]:
         return workloads_in(self.workload)
+
+    @property
+    def variations(self) -> tuple[str, ...]:
+        """Return the names of the SQL client's variations."""
+        return () if self.sql_variations in (None, "plain") else tuple(str(self.sql_variations).split("+"))
 
     @property
     def shapes(self) -> tuple[str, ...]:
@@ -128,6 +135,7 @@ class Failure(Struct, frozen=True):
     schedule: the faults that began before the violation appeared
     blamed:   the step number of the fault that most likely caused the violation
     workload: the workload that showed the violation; "" if it belongs to the run as a whole
+    sql:      the statements of each operation that shows the violation, if the SQL client sent them
     """
 
     name: Name
@@ -137,6 +145,7 @@ class Failure(Struct, frozen=True):
     schedule: list[dict[str, Any]] = []
     blamed: int | None = None
     workload: str = ""
+    sql: tuple[str, ...] = ()
 
     @property
     def faults(self) -> int:

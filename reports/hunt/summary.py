@@ -235,6 +235,21 @@ def order(finding: Group) -> str:
     return f"{said}; {'each of them alone passed' if needs_both else 'it is not known yet whether both are needed'}"
 
 
+def needed_sql(finding: Group) -> str:
+    """Say which variations of the SQL client a finding needs, as far as smaller runs have shown; "" without SQL."""
+    case = finding.cases[0]
+    mix = case.smallest.attempt.mix
+    if not mix.variations:
+        return "only plain SQL" if mix.sql_variations else ""
+    passed = [
+        {*mix.variations} - {*it.attempt.mix.variations} for it in case.follow_ups if it.ending == "yes"
+    ]
+    return ", ".join(
+        f"{name} (a run without it passed)" if {name} in passed else f"perhaps {name}"
+        for name in mix.variations
+    )
+
+
 def line(outcome: Outcome) -> str:
     """Format the progress line that is printed for a finished run."""
     attempt = outcome.attempt
@@ -259,6 +274,8 @@ def text(summary: Summary) -> str:
         run = finding.cases[0].shown
         lines += ["", str(finding.name), *_field("  what", failure_of(run).headline)]
         lines += _field("  with", str(run.attempt.mix)) + _field("  order", order(finding))
+        lines += _field("  needs", needed_sql(finding))
+        lines += [it for sql in failure_of(run).sql[:DOUBTS_TOLD] for it in _field("  SQL", sql)]
         lines += _field("  seen", frequency(finding))
         report = f"{directory}/{run.directory}/report.html" if run.directory else "not saved"
         lines += [f"  report:   {report}", *[f"  again:    {run.command}"] * bool(run.command)]

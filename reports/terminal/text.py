@@ -71,7 +71,7 @@ def failure(path: Path, *, colour: bool = False) -> str:
     """Explain why the run in `path` did not pass, in at most ten short lines. Raises RecordError.
 
     The text gives the reason, the operations, the leader and the faults at that time, the report's path, and the
-    command to repeat the run. Only long advice or a crash point can make it exceed ten lines.
+    command to repeat the run. Only long advice, a crash point or SQL can make it exceed ten lines.
     """
     run = skim(path)
     measured, findings = findings_of(run)
@@ -89,6 +89,9 @@ def failure(path: Path, *, colour: bool = False) -> str:
         found = counted(run.verdicts or ())
         lines = _wrapped(f"{outcome}  {findings[0].rule}" + (f"  ({found:,} anomalies)" if found > 1 else ""))
         lines += story(findings[0], room - len(lines))
+        if findings[0].sql:
+            lines += _wrapped(f"SQL (--sql-variations={run.history.facts.get('sql_variations')}):")
+            lines += [line for sql in findings[0].sql[:MOST_ROWS] for line in _wrapped(sql, MOST_LINES)]
     else:
         lines = _reasons(run, measured, room)
     lines[0] = paint(outcome, run.validity, colour=colour) + lines[0].removeprefix(outcome)

@@ -107,6 +107,17 @@ class State:
                 self._values[key] = value
         return operations
 
+    def range_txn(self, operations: list[list[Any]]) -> list[list[Any]]:
+        rows = self._lists["rows"]
+        for operation in operations:
+            what, where, new = operation
+            if what == "r":
+                operation[2] = [row for row in rows if where[0] <= row <= where[1]]
+            elif not self._fails("phantom"):
+                rows[:] = [row for row in rows if row != where]
+                rows += {"insert": [where], "move": [new]}.get(what, [])
+        return operations
+
     def send(self, partition: int, value: int) -> int:
         log = self._lists[f"partition {partition}"]
         log.append(value)
@@ -178,7 +189,7 @@ for name in vars(State):
 class Buggy(Service):
     bugs = (
         *("append", "register", "set", "counter", "queue"),
-        *("lock", "bank", "txn", "rw-register", "unique-ids", "watch", "log"),
+        *("lock", "bank", "txn", "rw-register", "phantom", "unique-ids", "watch", "log"),
     )
 
 

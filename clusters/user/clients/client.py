@@ -9,9 +9,10 @@ import http.client
 import inspect
 import re
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
+from random import Random
 from typing import Any
 
 from crosswind.clusters.errors import ClusterError
@@ -19,6 +20,7 @@ from crosswind.clusters.user.clients.routes import GIVEN, ClientRoutes
 from crosswind.clusters.user.clients.threads import IN_THREAD, Blocking, Overdue
 from crosswind.clusters.user.options import Options
 from crosswind.system.interface import Fail, Node
+from crosswind.system.sql.connection import UnsupportedSqlError
 
 # After these nobody knows whether the operation happened. HTTPException: a server that ends in mid-answer.
 UNCERTAIN: tuple[type[Exception], ...] = (OSError, EOFError, TimeoutError, http.client.HTTPException)
@@ -70,6 +72,7 @@ class UserClient:
 
     It reconnects after each `Fail`, so that it can find the leader if followers refuse requests.
     uncertain: the exceptions that leave the outcome of an operation unknown
+    statements: what the SQL client sent for the last operation
     """
 
     ask_twice = False
@@ -100,6 +103,8 @@ class UserClient:
         self._running: Future[Any] | None = None
         self._is_async = is_async(make)
         self._extra_s = self._deadline_s = 0.0
+        self._sql: tuple[Random, Collection[str]] | None = None
+        self.statements: list[str] = []
 
     @property
     def connected(self) -> bool:
@@ -108,6 +113,10 @@ class UserClient:
     def construct_with(self, make: Callable[..., Any]) -> None:
         """Construct clients with the synchronous factory `make` from now on, instead of the system's Client."""
         self._make, self._is_async = partial(make, self._nodes, self._routes), False
+
+    def use_sql(self, seed: str, variations: Collection[str]) -> None:
+        """Give these variations to each SqlClient that is constructed, and record its statements."""
+        self._sql = Random(seed), variations
 
     def extend_timeouts(self, extra_s: float) -> None:
         self._extra_s = extra_s
@@ -129,7 +138,7 @@ class UserClient:
         """Return one of the client's operations as a coroutine function."""
 
         async def operate(*arguments: Any) -> Any:
-            self._asked = self._at
+            self._asked, self.statements = self._at, []
             given = GIVEN.set(self._at)
             try:
                 return await self._operate(name, arguments)
@@ -143,8 +152,12 @@ class UserClient:
     async def _operate(self, name: str, arguments: tuple[Any, ...]) -> Any:
         try:
             client = await self._connected() if self._client is None else self._client
+            if self._sql is not None:
+                client.statements = self.statements
             timeout_s = self._options.timeout_of(name) + self._extra_s
             return await self._call_within(timeout_s, getattr(client, name), *arguments)
+        except UnsupportedSqlError as error:
+            raise ClusterError(str(error)) from None
         except ClusterError:  # never a refusal, whatever `failed` lists
             raise
         except Exception as error:
@@ -176,6 +189,8 @@ class UserClient:
 
         def make() -> Any:
             made.set_result(self._make(node, nodes))
+            if self._sql is not None:
+                made.result().vary(self._sql[0].getrandbits(63), self._sql[1])
             return made.result()
 
         try:

@@ -79,6 +79,13 @@ CASES = [
         right=reads(1, None),
         wrong=reads(None, None),
     ),
+    case(
+        "phantom",
+        ("txn", [["insert", 1, None]], [["insert", 1, None]]),
+        ("txn", [["r", [0, 9], None]]),
+        right=[["r", [0, 9], [1]]],
+        wrong=[["r", [0, 9], []]],
+    ),
     case("set-final", ADD, ("read", None), right=[1], wrong=[]),
     case("set-full", ADD, ("read", None), right=[1], wrong=[]),
     case("set-full", *ADDS, ("read", "j"), right=[2], wrong=[1]),

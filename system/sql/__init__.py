@@ -1,0 +1,1 @@
+"""One client for all databases that speak PostgreSQL's or MySQL's SQL."""

@@ -1,0 +1,117 @@
+"""Sends statements and transactions through a DB-API connection, and sorts their errors."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from crosswind.system.interface import Fail, Node
+from crosswind.system.sql.dialects import DIALECTS, Dialect, is_from_driver, is_refusal, is_unsupported
+
+
+class UnsupportedSqlError(Exception):
+    """Raised if the database does not understand a statement. To go on would leave that statement untested."""
+
+
+class SqlConnection:
+    """The part of `SqlClient` that knows no table.
+
+    db:         the driver's connection, in autocommit mode
+    statements: what was sent since the harness last replaced this list; None if it does not record them
+    """
+
+    dialect = ""
+    isolation = "serializable"
+    statements: list[str] | None = None
+    _in_transaction = False
+    _changed = 0  # the rows that the last statement changed
+
+    def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+        try:
+            self.db = self.connect(node, nodes)
+            if not hasattr(self.db, "cursor"):
+                raise TypeError(f"Client.connect returned {self.db!r:.60}; expected a DB-API connection")
+            self.db.commit()  # `connect` may have changed settings within a transaction
+            if callable(self.db.autocommit):
+                self.db.autocommit(True)
+            else:
+                self.db.autocommit = True
+        except Exception as error:
+            if is_from_driver(error):
+                raise ConnectionError(_describe(error)) from error
+            raise
+        if self._dialect.session:
+            self.execute(self._dialect.session.format(level=self.level().upper()))
+
+    def connect(self, node: Node, nodes: Sequence[Node], /) -> Any:
+        """Open and return a DB-API connection, usually to `node`."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        self.db.close()
+
+    def level(self) -> str:
+        return level_of(self.isolation)
+
+    @property
+    def _dialect(self) -> Dialect:
+        return DIALECTS[self.dialect.lower()]
+
+    def execute(self, statement: str, *values: object) -> list[Any]:
+        """Run a statement that has `%s` for each value, and return its rows.
+
+        Raises Fail if it has had no lasting effect, and ConnectionError if that is unknown.
+        """
+        self._note(statement % tuple(map(repr, values)) if values else statement)
+        try:
+            with contextlib.closing(self.db.cursor()) as cursor:
+                cursor.execute(*((statement, values) if values else (statement,)))
+                rows = cursor.fetchall() if cursor.description else []
+                self._changed = cursor.rowcount
+        except Exception as error:
+            if not is_from_driver(error):
+                raise
+            self._note(f"-- {_describe(error)}")
+            if is_unsupported(error):
+                raise UnsupportedSqlError(
+                    f"the database does not support `{statement}` ({_describe(error)});"
+                    " correct Client.dialect, or list only what it supports in Client.variations"
+                ) from error
+            # Whatever went wrong before the COMMIT, that is never sent.
+            is_certain = self._in_transaction or is_refusal(error)
+            raise (Fail if is_certain else ConnectionError)(_describe(error)) from error
+        return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
+
+    @contextlib.contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Run the block's statements in one transaction, at the class's isolation level."""
+        self._in_transaction = True
+        try:
+            self.execute(self._dialect.begin.format(level=self.level().upper()))
+            yield
+        except BaseException:
+            with contextlib.suppress(Fail):
+                self.execute("ROLLBACK")
+            raise
+        finally:
+            self._in_transaction = False
+        self.execute("COMMIT")
+
+    def _changes(self, statement: str, *values: object) -> bool:
+        """Run a statement, and return whether it has changed a row."""
+        self.execute(statement, *values)
+        return self._changed > 0
+
+    def _note(self, text: str) -> None:
+        if self.statements is not None:
+            self.statements.append(text)
+
+
+def level_of(isolation: object) -> str:
+    """Return the usual spelling of a level such as "REPEATABLE_READ"."""
+    return str(isolation).lower().replace("_", " ").replace("-", " ")
+
+
+def _describe(error: Exception) -> str:
+    return f"{type(error).__name__}: {error}".partition("\n")[0]

@@ -1,0 +1,48 @@
+"""The maintenance actions that come with the SQL client. They change the schema of a table that is in use."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Sequence
+from random import Random
+
+from crosswind.system.interface import Fail, Node
+from crosswind.system.sql.client import ACCOUNTS, SCHEMA, SqlClient
+from crosswind.system.sql.connection import UnsupportedSqlError
+from crosswind.system.sql.dialects import DIALECTS, Dialect
+
+# {action: its statements}. The first that succeeds ends the action, so an index or column is added and dropped in turn.
+SCHEMA_CHANGES: dict[str, Callable[[Dialect], tuple[str, ...]]] = {
+    "change_index": lambda dialect: ("CREATE INDEX {table}_extra ON {table} (sk, id)", dialect.drop_index),
+    "change_column": lambda _: (
+        "ALTER TABLE {table} ADD COLUMN extra BIGINT",
+        "ALTER TABLE {table} DROP COLUMN extra",
+    ),
+    "rewrite_table": lambda dialect: (dialect.rewrite,),
+}
+
+
+def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequence[Node], rng: Random) -> str:
+    """Carry out an action, and return the statement that succeeded. Raises Fail or ConnectionError."""
+    dialect, errors = DIALECTS[kind.dialect.lower()], []
+    with contextlib.closing(kind(node, nodes)) as client:
+        # All later statements on a table queue up behind a change that waits for its lock.
+        with contextlib.suppress(Fail, UnsupportedSqlError):
+            client.execute(dialect.lock_timeout)
+        table = next((it for it in rng.sample([*SCHEMA], len(SCHEMA)) if _is_used(client, it)), None)
+        if table is None:
+            raise Fail("no table is in use")
+        for template in SCHEMA_CHANGES[action](dialect):
+            try:
+                client.execute(statement := template.format(table=table))
+            except (Fail, ConnectionError, UnsupportedSqlError) as error:
+                errors.append(str(error.__cause__))
+            else:
+                return statement
+    raise Fail("; ".join(errors))
+
+
+def _is_used(client: SqlClient, table: str) -> bool:
+    if table == ACCOUNTS:
+        return len({*client.balances().values()}) > 1
+    return bool(client.execute(f"SELECT id FROM {table} LIMIT 1"))
