@@ -125,7 +125,7 @@ async def _choose(
     """
     leader = await cluster.leader() if "leader" in takes else None
     absent = {*in_force(cluster).silenced, leader}
-    absent |= {node for node in cluster.nodes if roles and cluster.node(node).role not in roles}
+    absent |= {node for node in cluster.nodes if roles and cluster.roles[node] not in roles}
     others = [node for node in aimed_at(cluster, step.aim) if node not in absent]
     chosen = {"leader": (leader,) if leader else (), "node": drawn(others, step.options["pick"], 1)}
     return {word: nodes for word, nodes in chosen.items() if word in takes}

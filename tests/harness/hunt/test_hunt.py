@@ -25,6 +25,7 @@ from crosswind.reports.hunt.journal import FILE, Attempt, Failure, Journal, Mix,
 from crosswind.reports.hunt.names import Name, is_excluded, name_of
 from crosswind.reports.hunt.summary import frequency, order, text
 from crosswind.reports.stored.record import RecordError
+from crosswind.system.sql import example
 from tests.systems.stores import described
 
 STORE = f"{described.__file__}:Led"
@@ -453,3 +454,17 @@ def test_a_single_node_is_restarted_early_under_a_workload_that_deletes(seed):
 def test_a_short_hunt_tries_each_named_node_count(seed):
     summary = hunted(correct, nodes=(3, 5), seed=seed, time_s=35)
     assert {mix.nodes for mix in mixes(summary)} == {3, 5} and summary.conclusion[0] == "yes"
+
+
+def test_a_finding_names_the_variation_of_sql_that_it_needs(monkeypatch):
+    def model(attempt, schedule):
+        if "savepoints" not in attempt.mix.variations:
+            return None
+        failure = Failure(Name("G2", ("none",), "phantom"), "G2", "", "a cycle", sql=("#1: BEGIN; COMMIT",))
+        return Outcome(attempt, "no", failure=failure)
+
+    monkeypatch.setattr("crosswind.system.description.lacks", lambda name: False)
+    summary = hunted(model, system=f"{example.__file__}:MyDb", workloads=("phantom",), nemeses=("none",))
+    (case,) = summary.findings[0].cases
+    assert len(case.first.attempt.mix.variations) > 1
+    assert "needs:    savepoints (a run without it passed)\n  SQL:      #1: BEGIN; COMMIT" in text(summary)
