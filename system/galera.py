@@ -12,13 +12,10 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
-from contextlib import closing
 from typing import Any
 
-from crosswind.system._released import DEADLOCK, REFUSALS  # noqa: F401
-from crosswind.system.interface import Network, Node, Start, System
+from crosswind.system.interface import Fail, Network, Node, Start, System
 from crosswind.system.libraries import library
-from crosswind.system.sql.client import SCHEMA, SqlClient
 
 SERVER = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
 PROVIDER = "/usr/lib/galera/libgalera_smm.so"
@@ -50,6 +47,11 @@ RESTART = """
 position=$("$@" --wsrep-recover 2>&1 | sed -n 's/.*Recovered position: *//p')
 exec "$@" ${position:+"--wsrep-start-position=$position"}
 """
+# Errors after which the transaction cannot commit: changed row, node not ready, lock timeout.
+REFUSALS = (1020, 1047, 1205)
+# A conflict. From a statement that commits, it may also mean that the node lost its connection to the group while it
+# replicated the transaction (wsrep-lib, transaction::certify_commit). Then the others may have committed it.
+DEADLOCK = 1213
 
 
 class Galera(System):
@@ -64,7 +66,7 @@ class Galera(System):
     catch_up_s = 30
     flush_log = 1
     sync_wait = 0
-    maintenance = ("optimize", "change_index", "change_column")
+    maintenance = ("optimize",)
 
     def start(self, node: Node, nodes: Sequence[Node]) -> Start:
         names = ",".join(other.name for other in nodes)
@@ -84,25 +86,66 @@ class Galera(System):
 
     def prepare(self, nodes: Sequence[Node]) -> None:
         for node in nodes:  # a node may apply the statements of others late
-            with closing(Galera.Client(node, nodes)) as client:
-                client.reset_tables()
+            with connect(node) as db, db.cursor() as cursor:
+                cursor.execute("CREATE TABLE IF NOT EXISTS lists (id VARCHAR(64) PRIMARY KEY, elements TEXT)")
+                cursor.execute("CREATE TABLE IF NOT EXISTS elements (element BIGINT PRIMARY KEY)")
 
     def optimize(self, node: Node) -> bool:
         """Rebuild the tables, on all nodes."""
         with connect(node) as db, db.cursor() as cursor:
-            cursor.execute(f"OPTIMIZE TABLE {', '.join(SCHEMA)}")
+            cursor.execute("OPTIMIZE TABLE lists, elements")
             return any(row[-1] == "OK" for row in cursor)
 
-    class Client(SqlClient):
-        dialect = "mysql"
-        isolation = "repeatable read"
+    class Client:
+        def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
+            self.db = connect(node)
+            self.commits = True  # whether a statement commits: each does, except between BEGIN and COMMIT
 
-        def connect(self, node: Node, nodes: Sequence[Node]) -> Any:
-            return connect(node)
+        def close(self) -> None:
+            self.db.close()
 
         def sql(self, statement: str, *values: object) -> list[Any]:
-            """Run a statement, and return the first column of its result."""
-            return [row[0] for row in self.execute(statement, *values)]
+            """Run a statement, and return the first column of its result.
+
+            After a Fail, the harness closes the client, which rolls back the open transaction.
+            """
+            try:
+                with self.db.cursor() as cursor:
+                    cursor.execute(statement, values)
+                    return [row[0] for row in cursor]
+            except self.db.OperationalError as error:
+                if error.args[0] in REFUSALS or (error.args[0] == DEADLOCK and not self.commits):
+                    raise Fail(error.args[1]) from None
+                raise
+
+        def append(self, key: str, element: int) -> int:
+            update = "elements = CONCAT_WS(',', elements, VALUES(elements))"
+            self.sql(f"INSERT INTO lists VALUES (%s, %s) ON DUPLICATE KEY UPDATE {update}", key, element)
+            return element
+
+        def read_list(self, key: str) -> Any:
+            found = self.sql("SELECT elements FROM lists WHERE id = %s", key)
+            return found[0].split(",") if found else []
+
+        def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
+            self.commits = False
+            self.sql("BEGIN")
+            done = [
+                [f, key, self.append(key, element) if f == "append" else self.read_list(key)]
+                for f, key, element in operations
+            ]
+            self.commits = True
+            self.sql("COMMIT")
+            return done
+
+        def add(self, element: int) -> None:
+            self.sql("INSERT INTO elements VALUES (%s)", element)
+
+        def remove(self, element: int) -> None:
+            self.sql("DELETE FROM elements WHERE element = %s", element)
+
+        def members(self) -> list[int]:
+            return self.sql("SELECT element FROM elements")
 
 
 class NoFlush(Galera):

@@ -13,11 +13,10 @@ import json
 import shutil
 import sys
 from collections.abc import Sequence
-from contextlib import closing
 from pathlib import Path
 
 from crosswind.system.interface import Network, Node, Start, System
-from crosswind.system.postgres import SERVER, Postgres
+from crosswind.system.postgres import SERVER, TABLES, Postgres, ask
 from crosswind.system.program import Program
 from crosswind.system.servers.programs import answers_ok
 
@@ -98,8 +97,8 @@ class Patroni(System):
     start_s = 180
 
     def prepare(self, nodes: Sequence[Node]) -> None:
-        with closing(Patroni.Client(databases(nodes)[0], nodes)) as client:
-            client.reset_tables()
+        (primary,) = (node for node in databases(nodes) if not ask(node, "SELECT pg_is_in_recovery()"))
+        ask(primary, TABLES)
 
     class Client(Postgres.Client):
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:

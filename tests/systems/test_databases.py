@@ -29,8 +29,6 @@ LONG = [
     ("postgres", "txn", "power-off,partition", {}, None),
     ("postgres", "rw-register", "kill", ALONE, None),
     ("postgres:RepeatableRead", "rw-register", "none", {"rate": 1000, **ALONE}, "G2-item"),
-    ("postgres", "phantom", "kill", ALONE, None),
-    ("postgres:RepeatableRead", "phantom", "none", {"rate": 300, **ALONE}, "G2"),
     ("postgres", "bank", "kill", ALONE, None),
     ("postgres:Failover", "set", "partition", CALM, "lost-element"),
     ("galera", "set", "power-off", CALM, None),

@@ -10,10 +10,11 @@ from contextlib import closing, contextmanager, suppress
 from http.client import parse_headers
 from pathlib import Path
 from struct import pack, unpack_from
+from unittest.mock import MagicMock
 
 import pytest
 
-from crosswind.system import etcd, nats, redis, zookeeper
+from crosswind.system import etcd, galera, nats, redis, zookeeper
 from crosswind.system.interface import Address, Fail, Node
 
 
@@ -154,6 +155,27 @@ def test_a_dead_node_is_a_connection_error(system):
 def test_an_error_is_never_a_success(system, answer, outcome):
     with client_of(system, lambda _: answer) as client, pytest.raises(outcome):
         client.write("k", 1)
+
+
+@pytest.mark.parametrize(
+    ("operation", "argument", "at", "code", "outcome"),
+    [
+        ("txn", [["append", "k", 1]], "INSERT", 1213, Fail),
+        ("txn", [["append", "k", 1]], "COMMIT", 1213, OSError),
+        ("add", 1, "INSERT", 1213, OSError),
+        ("add", 1, "INSERT", 1047, Fail),
+    ],
+)
+def test_a_galera_deadlock_leaves_a_commit_in_doubt(operation, argument, at, code, outcome, monkeypatch):
+    def execute(statement, values):
+        if statement.startswith(at):
+            raise OSError(code, "no")
+
+    db = MagicMock(OperationalError=OSError)
+    db.cursor().__enter__().execute = execute
+    monkeypatch.setattr(galera, "connect", lambda node: db)
+    with pytest.raises(outcome):
+        getattr(galera.Galera.Client(None, ()), operation)(argument)
 
 
 def test_a_redis_client_names_the_master_that_it_was_sent_to():
