@@ -96,6 +96,7 @@ nav:
           - docs/runs.md
           - docs/system-class.md
           - docs/workloads.md
+          - docs/sql.md
           - docs/logs.md
           - docs/faults.md
           - docs/schedules.md

@@ -142,7 +142,7 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
     space = Space(options)
     if options.consistency and TRANSACTIONAL.isdisjoint(space.workloads):
         raise OptionError(
-            "--consistency-model: only txn and rw-register have this option, and this hunt runs neither"
+            "--consistency-model: only txn, rw-register and phantom have this option, and this hunt runs none"
         )
     sources = collect(options) if flags.dask else Sources(str(Path.cwd()))
     is_fixed = flags.jobs or flags.dask or space.is_shared or space.groups

@@ -24,10 +24,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         help="the file to write: such as mydb.py for a database, or app.toml for an application",
     )
+    parser.add_argument("--sql", action="store_true", help="write the example for a SQL database")
 
 
 def run(options: argparse.Namespace) -> int:
     file: Path = options.file
+    if options.sql and file.suffix != ".py":
+        raise PlanError(f"{file}: --sql needs the name of a Python file, such as mydb.py")
     if file.suffix == ".toml":
         service = file.with_name(re.sub(r"\W", "_", file.stem) + "_service.py")
         text = _read(_APP / "example.toml").replace("example_service.py", service.name)
@@ -39,8 +42,10 @@ def run(options: argparse.Namespace) -> int:
         is_folder = file.name in ("", "..") or os.path.isdir(file)  # noqa: PTH112
         example = file / "mydb.py" if is_folder else file.with_suffix(".py")
         raise PlanError(f"{file}: expected app.toml, or the name of a Python file, such as {example}")
-    _write({file: _read(EXAMPLE).replace(EXAMPLE.name, str(file))})
-    command = f"pytest --system={file} --workload=register --nemesis=partition,kill"
+    source = EXAMPLE.parent / "sql" / EXAMPLE.name if options.sql else EXAMPLE
+    _write({file: _read(source).replace(EXAMPLE.name, str(file))})
+    workload, faults = ("phantom", "kill") if options.sql else ("register", "partition,kill")
+    command = f"pytest --system={file} --workload={workload} --nemesis={faults}"
     print(f"{file} is written, and runs as it is:\n\n  {command}")
     return 0
 
