@@ -118,6 +118,7 @@ class Judgement(Exploration):
             and bool(self.lacking(it)) == bool(self.lacking(found))
         ]
         if not alike:
+            self._lead_with_new(found)
             group.append(found)
             return found
         first, *others = alike
@@ -131,6 +132,14 @@ class Judgement(Exploration):
             first.parts = first.parts + [part for part in it.parts if (part.name, part.entry) not in old]
         first.is_known = self.accepts_all or self._is_accepted(first, known)
         return None
+
+    def _lead_with_new(self, found: Finding) -> None:
+        """Put what the baseline lacks before what it accepts, in the name, the sentence and the rows."""
+        new = next((it for it in found.parts if it.entry in self.lacking(found)), found.parts[0])
+        if new is not found.parts[0]:
+            found.tables = sorted(found.tables, key=lambda it: found.name_in(it) != new.name)
+            found.rows = sorted(found.rows, key=lambda it: it not in new.rows)
+            found.sentence = f"{new.sentence}, which is new: {found.sentence}"
 
     def _is_accepted(self, finding: Finding, known: Collection[str]) -> bool:
         is_named = any(it in known for it in (finding.name, *finding.names, *finding.aliases))
@@ -254,7 +263,12 @@ def advice(result: Judgement, *, names_flags: bool = True) -> list[str]:
     """Return what has happened to the baseline, or how to accept the new differences."""
     path = result.accepted.path if result.accepted else USUAL_FILE
     if result.accepts_all:
-        return [f"Read the new entries of {path}, give each a reason, and commit it."] if result.added else []
+        lines = (
+            [f"Read the new entries of {path}, give each a reason, and commit it."] if result.added else []
+        )
+        if not result.complete:
+            lines.append("The search was incomplete, so one that gets further may find more to accept.")
+        return lines
     if not (result.new_to_review or (result.accepted and result.new_findings)):
         return []
     how = f"judge=crosswind.Rules(baseline={json.dumps(path)}, accept=True)"

@@ -8,6 +8,7 @@ from enum import StrEnum
 from pathlib import Path
 from typing import Any, Protocol
 
+from crosswind.checkers.verdict import Validity
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Effect
 
@@ -92,6 +93,14 @@ class Case:
     @property
     def title(self) -> str:
         return f"{self.name}, {self.variant}" if self.variant else self.name
+
+
+class NotJudged(Exception):
+    """A case cannot be judged. The message says why. symptom: what a recovery may cure"""
+
+    def __init__(self, message: str, validity: Validity = Validity.UNKNOWN, symptom: str = "") -> None:
+        super().__init__(message)
+        self.validity, self.symptom = validity, symptom
 
 
 class LeftOut(Exception):

@@ -283,4 +283,4 @@ def _note_stores(rig: Rig, result: Judgement) -> None:
     for gap in [*rig.gaps, *bench.stores.gaps]:
         result.account.leave_out(BLIND_SPOTS, gap, gap, Effect.UNKNOWN)
     result.note(*bench.stores.notes)
-    result.note(*(f"`{it}` is not judged since a timer writes it" for it in sorted(bench.timers)))
+    result.note(*bench.recovery.notes)

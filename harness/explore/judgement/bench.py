@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
+import math
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import ExitStack
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
-from itertools import filterfalse, pairwise
 
-from crosswind.harness.explore.judgement.actions import Action, Answer, Reply, Rules, folder
-from crosswind.harness.explore.judgement.noise import Noise, of_files
+from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules, folder
+from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.judgement.noise import Noise as FileNoise
+from crosswind.harness.explore.judgement.noise import of_files
+from crosswind.harness.explore.judgement.pace import Pace
+from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.running.traffic import Traffic
-from crosswind.harness.explore.state import Masks, Snapshot, State, Stores, View, stores_of
+from crosswind.harness.explore.state import Snapshot, State, Stores, View, differences, stores_of
 from crosswind.harness.explore.state.file_places import places_of
 from crosswind.harness.explore.state.file_store import Files
+from crosswind.harness.explore.state.noise import Noise, patterns_of
 from crosswind.harness.scripted import App
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message
@@ -27,8 +33,8 @@ from crosswind.reports.exploration.result import Message
 _WORKER_QUIET_S, _FIRST_QUIET_S, _POLL_S = 1.3, 0.3, 0.02
 # How long work may be late after a fault, if some goes on after the reply, and if none was seen to.
 _LATE_WITHIN_S, _WITHIN_S = 5.0, 0.1
-# How long, and how often, idle workers are watched.
-_IDLE_S, _IDLE_LOOKS = 2.2, 11
+# How long, and how often, an idle application is watched.
+IDLE_S, _IDLE_LOOKS = 2.2, 11
 # How much longer a state that never stops changing is watched.
 _RESTLESS_S = 5.0
 
@@ -42,22 +48,17 @@ class Run:
     calls: Sequence[str] = ()
     messages: Sequence[Message] = ()
     seconds: float = 0.0
-
-    @property
-    def pause_s(self) -> float:
-        """Return the longest time without a message of the actions, such as a sleep before the first query."""
-        own = [it.time_s for it in self.messages if it.source == CLIENT]
-        if not own:
-            return self.seconds
-        times = [it.time_s for it in self.messages if own[0] <= it.time_s <= own[-1] and not it.is_repeat]
-        return max([self.seconds - (own[-1] - own[0]), *(b - a for a, b in pairwise(times))])
+    # The state after the first of two actions.
+    halfway: State = ()
 
 
 class Bench:
     """Runs actions on a cluster, and reads and resets the cluster's stores.
 
-    is_late: whether the application keeps working after it replies. gap_s: the longest pause seen during that work
-    timers:  the expiring keys that change without any action, such as workers' locks. They are left out of all states
+    case:    the case whose turn it is. The waits, the credentials and the restarts depend on it
+    noise:   what timers and chance were seen to change. sequences: the columns that go on despite resets and restarts
+    probes:  the last run of actions from a start, until a case learns from it
+    awaited: the actions whose late work was watched for longer than usual
     idle:    the messages that were seen while no action was running
     recover_s: how long the application may keep failing after a fault
     """
@@ -69,62 +70,113 @@ class Bench:
         found, files = stores_of(app), folder(app)
         self.kinds = {app.roles.get(it.name, it.name): it.kind for it in found}
         self.programs = [it for it, role in app.roles.items() if role not in {*self.kinds, *app.external}]
-        self._has_worker = self.is_late = any(not app.node(it).address for it in self.programs)
-        self.gap_s, self._seen = 0.0, set[str]()
+        self._workers = {app.roles[it] for it in self.programs if not app.node(it).address}
+        self.case, self.noise = Case(()), Noise()
+        self.recovery, self._pace = Recovery(self._restart_afresh), Pace(self.noise)
+        self.probes: dict[tuple[tuple[Action, ...], int], Run] = {}
+        self.sequences: set[tuple[str, str]] = set()
+        self.awaited: set[Action] = set()
+        self._plain = Comparison(rules, (), self.noise)
+        # The names of the actions that have run, with the labels of the writes that they did not wait for.
+        self._unawaited: dict[str, set[str]] = {}
+        self._is_restless = False
+        self._polls: set[str] = set()
+        self._watched: set[tuple[int, Action | None]] = set()
         if rules.prepare:
             rules.prepare(app)
-            time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._has_worker else 0))
+            time.sleep(rules.quiet_s or (_WORKER_QUIET_S if self._workers else 0))
         places, restart = places_of(app), partial(self.restart, self.programs)
         open_files = partial(Files, places, restart, rules.ignore) if places else None
         self.stores = stack.enter_context(Stores(found, [files], open_files))
-        self.noise = Noise(app, self.stores, self.programs)
-        self.timers: set[str] = set()
-        traffic.begin()
-        for _ in range(_IDLE_LOOKS if self._has_worker else 0):
-            time.sleep(_IDLE_S / _IDLE_LOOKS)
-            self.timers |= {it.table for it in self.stores.read() if it.expires}
-        self.idle = traffic.read() if self._has_worker else []
+        self.file_noise = FileNoise(app, self.stores, self.programs)
+        self.idle = [*traffic.messages] if self._workers and self.watch_idle(None) else []
         # Otherwise a recording would take each request that is logged for one that writes.
         if self.stores.files and (self.stores.files.has_open_files or of_files(self.read())):
-            self.noise.at_rest()
+            self.file_noise.at_rest()
             self.stores.reset()
 
-    def forget_muted(self, runs: Iterable[list[Run]]) -> None:
-        """Take the files that are no longer judged out of earlier runs."""
-        if files := self.stores.files:
-            for some in runs:
-                some[:] = [replace(it, state=tuple(filterfalse(files.is_muted, it.state))) for it in some]
-
     def read(self) -> State:
-        return tuple(it for it in self.stores.read() if it.table not in self.timers)
+        return self.stores.read()
+
+    @timed("waits")
+    def watch_idle(self, start: Snapshot | None, after: Action | None = None) -> bool:
+        """Learn what changes without a request. Return False if that was watched before.
+
+        after: an action to run before the reset, since it may leave writes in a buffer
+        """
+        if (id(start), after) in self._watched:
+            return False
+        self._watched |= {(id(start), after), (id(start), None)}
+        if after:
+            self.run([after], start, lambda _: False)
+        self.reset(start, restarts=False)
+        self.traffic.begin()
+        for _ in range(_IDLE_LOOKS):
+            time.sleep(IDLE_S / _IDLE_LOOKS)
+            for it in differences(self._plain.view(self.read()), View()):
+                self.noise.add(patterns_of(it))
+        self._polls |= {it.label for it in self.traffic.read()}
+        return True
+
+    @property
+    def gap_s(self) -> float:
+        """Return the longest pause that was seen in the late work of the case."""
+        return self._pace.gap_s(it.name for it in self.case.actions)
+
+    @property
+    def _goes_on(self) -> bool:
+        return bool(self.gap_s) or any(
+            self._unawaited.get(it.name, set()) - self._polls for it in self.case.actions
+        )
+
+    @property
+    def is_late(self) -> bool:
+        """Tell whether work may go on after a reply. A fault may give a worker a job that it otherwise lacks."""
+        return bool(self._workers) or self._goes_on
 
     @property
     def quiet_s(self) -> float:
         """Return how long the stores must stay unchanged before the work counts as done, if its result is unknown."""
-        if self.rules.quiet_s:
-            return self.rules.quiet_s
-        least_s = _WORKER_QUIET_S if self._has_worker else _FIRST_QUIET_S if self.is_late else _POLL_S
-        return max(least_s, 2 * self.gap_s)
+        if self.rules.quiet_s or not self._goes_on:
+            return self.rules.quiet_s or _POLL_S
+        is_polled = self._workers or (self.gap_s and self.awaited.intersection(self.case.actions))
+        return max(_WORKER_QUIET_S if is_polled else _FIRST_QUIET_S, 2 * self.gap_s)
 
     @property
     def pause_s(self) -> float:
         """Return how long to wait for more changes when a state could be either final or intermediate."""
-        return max(2 * self.gap_s, 0.1) if self.is_late else 0.0
+        gap_s = self._pace.gap_s((it.name for it in self.case.actions), only_unannounced=True)
+        return max(2 * gap_s, 0.1) if self.is_late else 0.0
 
     @property
     def within_s(self) -> float:
         return self.rules.within_s or max(_LATE_WITHIN_S if self.is_late else _WITHIN_S, 2 * self.quiet_s)
 
+    @property
+    def restarted(self) -> Sequence[str]:
+        """Return the roles that are restarted with each reset."""
+        return self.programs if self.case.name in self.recovery.forgetful else self.rules.restart
+
+    @timed("resets")
     def reset(self, start: Snapshot | None, *, restarts: bool = True) -> None:
         self.app.settle()
-        self.stores.reset(start)
-        if restarts:
-            self.restart(self.rules.restart)
+        if restarts and self.restarted:
+            self.stores.reset(start)  # a service may fill its cache when it starts
+            self.restart(self.restarted)
+        fresh = self.case.credentials.refresh(self, start) if self.case.credentials else start
+        if fresh is not start or not (restarts and self.restarted):
+            self.stores.reset(fresh)
+        self.recovery.resets += 1
 
+    @timed("restarts")
     def restart(self, names: Sequence[str]) -> None:
         if names:
             with self.app.killed(*names):
-                pass
+                self.recovery.resets = 0
+
+    def _restart_afresh(self) -> None:
+        self.stores.reset(self.case.start)
+        self.restart(self.programs)
 
     def begin(self, action: Action) -> Future[Reply]:
         """Start an action in a thread of its own, so that one which hangs can be left behind."""
@@ -157,59 +209,88 @@ class Bench:
         asked = {it.exchange for it in own if it.side == "request"}
         return [*{it.exchange: it.label for it in own if it.exchange in asked}.values()]
 
-    def settle(self, patience: Callable[[State], float | None], within_s: float = 0.0) -> State:
+    @timed("waits")
+    def settle(
+        self, patience: Callable[[State], float | None], within_s: float = 0.0, action: str = ""
+    ) -> State:
         """Wait until the stores stop changing, and return their state.
 
         patience: a function that returns how many seconds a state must stay unchanged to count as final.
             It returns None if expected changes are still missing. This method waits up to `within_s` for those changes
+        action:   the name of the action that has just run without a fault, to learn its pace
         """
         self.app.settle()
         state, began_s = self.read(), time.monotonic()
-        changed_s = began_s
+        changed_s, last_s = began_s, began_s + within_s + self.quiet_s + _RESTLESS_S
         while True:
             stay_s, now_s = patience(state), time.monotonic()
             until_s = (
                 max(began_s + within_s, changed_s + self.quiet_s) if stay_s is None else changed_s + stay_s
             )
-            if now_s >= min(until_s, began_s + within_s + self.quiet_s + _RESTLESS_S):
+            if now_s >= min(until_s, last_s):
+                self._is_restless = now_s < until_s
                 return state
             time.sleep(_POLL_S)
             before, state = state, self.read()
-            if state != before and _work(state) != _work(before):
-                if not within_s:  # no fault has delayed it
-                    self.is_late, self.gap_s = True, max(self.gap_s, time.monotonic() - changed_s)
+            if state != before and (new := self._work(state)) != (old := self._work(before)):
+                if action:
+                    self._pace.note(action, old, new, time.monotonic() - changed_s)
                 changed_s = time.monotonic()
 
-    def run(self, actions: Sequence[Action], start: Snapshot | None, is_end: Callable[[State], bool]) -> Run:
-        """Run actions in sequence without a fault. is_end: returns whether earlier runs ended in a given state"""
+    def _work(self, state: State) -> View:
+        """Return a state without what timers change, and without the times that a heartbeat keeps renewing."""
+        return View({it: count for it, count in self._plain.view(state).items() if it.kind != "touch"})
+
+    def run(
+        self,
+        actions: Sequence[Action],
+        start: Snapshot | None,
+        is_end: Callable[[State], bool],
+        is_halfway: Callable[[State], bool] = lambda _: False,
+        linger_s: float = 0.0,
+    ) -> Run:
+        """Run one action, or two in sequence, without a fault.
+
+        is_end, is_halfway: tell whether earlier runs had a state at their end, or after the first of two actions
+        linger_s: how long the run lasts at least
+        """
+        until_s = time.monotonic() + linger_s
         self.reset(start)
         self.traffic.begin()
-        replies, calls, took_s, state = [], list[str](), 0.0, State()
-        for place, action in enumerate(actions, 1):
+        replies, states, calls, took_s = [], [], list[str](), 0.0
+        for action, is_known in zip(actions, (is_halfway, is_end)[-len(actions) :], strict=True):
             began_s = time.monotonic()
             replies.append(self.perform(action))
             took_s, calls = max(took_s, time.monotonic() - began_s), calls or self.calls()
-            least_s = 0 if action.name in self._seen else _FIRST_QUIET_S
-            self._seen.add(action.name)
+            states.append(self._await_work(action, is_known, until_s if is_known is is_end else 0.0))
+            if self._is_restless and self.watch_idle(start):
+                return self.run(actions, start, is_end, is_halfway)
+        run = Run(tuple(replies), states[-1], calls, [*self.traffic.messages], took_s, states[0])
+        self.probes[tuple(actions), id(start)] = run
+        return run
 
-            def patience(
-                now: State, is_last: bool = place == len(actions), least_s: float = least_s
-            ) -> float:
-                return _POLL_S if is_last and is_end(now) else max(least_s, self.quiet_s)
+    def _await_work(self, action: Action, is_known: Callable[[State], bool], until_s: float) -> State:
+        first_s = (
+            0 if action.name in self._unawaited else _WORKER_QUIET_S if self._workers else _FIRST_QUIET_S
+        )
 
-            state = self.settle(patience)
-            self.is_late |= len(actions) == 1 and bool(self.late_work())
-        self.traffic.read()
-        return Run(tuple(replies), state, calls, [*self.traffic.messages], took_s)
+        def patience(state: State) -> float:
+            if time.monotonic() < until_s:
+                return math.inf
+            return _POLL_S if is_known(state) else self.rules.quiet_s or max(first_s, self.quiet_s)
+
+        state = self.settle(patience, max(0.0, until_s - time.monotonic()), action.name)
+        jobs = (it for it in self.traffic.messages if it.source in self._workers and _may_have_written(it))
+        self._unawaited.setdefault(action.name, set()).update(it.label for it in (*self.late_work(), *jobs))
+        return state
 
     def late_work(self) -> list[Message]:
         """Return the replies to background requests that may write and that came after the action had its reply."""
         self.traffic.read()
         messages = self.traffic.messages
         last = max((at for at, it in enumerate(messages) if it.source == CLIENT), default=len(messages))
-        return [it for it in messages[last + 1 :] if it.side == "reply" and not (it.routine or it.harmless)]
+        return [it for it in messages[last + 1 :] if _may_have_written(it)]
 
 
-def _work(state: State) -> View:
-    """Return a state without the times that a heartbeat keeps renewing."""
-    return View({it: count for it, count in Masks().view(state).items() if it.kind != "touch"})
+def _may_have_written(it: Message) -> bool:
+    return it.side == "reply" and not (it.routine or it.harmless)

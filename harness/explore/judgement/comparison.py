@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from itertools import groupby
@@ -15,6 +15,7 @@ from crosswind.harness.explore.judgement.actions import Rules
 from crosswind.harness.explore.state import Change, Difference, Fact, Masks, State, View, differences
 from crosswind.harness.explore.state.links import Links
 from crosswind.harness.explore.state.masks import TIME, written
+from crosswind.harness.explore.state.noise import Noise, Pattern, without
 from crosswind.reports.exploration.finding import Guess
 
 _RENEWED = Guess("only a time is renewed, or is not")
@@ -59,15 +60,17 @@ class Comparison:
 
     sessions:   the tables whose keys were seen in cookies
     unjudged:   messages that say which data was excluded from the comparison
-    first_only: the tables that are written only in the first run
+    noise:      what differs between the runs of this case. left_out: the patterns that have hidden something
+    shared:     the noise of the whole cluster. It hides nothing that each run of one of these actions does
     """
 
-    def __init__(self, rules: Rules, sessions: Collection[str]) -> None:
+    def __init__(self, rules: Rules, sessions: Collection[str], shared: Noise | None = None) -> None:
         self._rules, self.sessions = rules, {*sessions}
-        self.masks, self.unjudged, self.first_only = Masks(), dict[str, None](), set[str]()
+        self.masks, self.unjudged = Masks(), dict[str, None]()
+        self.noise, self._shared, self.left_out = Noise(), shared or Noise(), set[Pattern]()
+        self._own: dict[str, set[Fact]] = defaultdict(set)
         self._links = Links(self.masks)
         self._usual: set[tuple[str, str]] = set()
-        self._fleeting: set[str] = set()
         # Counters, logs and keys that expire look like bookkeeping only beside other work.
         self._has_other_work = self._has_lasting_work = False
 
@@ -78,52 +81,42 @@ class Comparison:
         self._links.learn(states)
         facts = [it for state in states for it in self.masks.view(state)]
         self._usual |= {(it.table, call_of(it)) for it in facts}
-        # A lock or a heartbeat of a worker comes and goes, whatever the action does.
-        counts = [Counter(it.table for it in state if it.expires) for state in states]
-        self._fleeting |= {
-            table for it in counts for table in it if len({some[table] for some in counts}) > 1
-        }
         lasting = [it for it in facts if not (it.change.expires or it.kind == "touch")]
         self._has_lasting_work |= only_reads or bool(lasting)
         self._has_other_work |= only_reads or not all(map(words.is_bookkeeping, lasting))
 
-    def extent(self) -> tuple[int, ...]:
+    def learn_own(self, states: Sequence[State]) -> None:
+        """Note what all these runs of one action do."""
+        for it in set.intersection(*({*self.masks.view(self._judged(it))} for it in states)):
+            self._own[it.table].add(it)
+
+    def extent(self) -> object:
         """Return a value that changes whenever less is compared."""
-        return self.masks.extent(), self._links.extent(), len(self._fleeting)
+        return self.masks.extent(), self._links.extent(), {*self.noise, *self._shared}, {*self.noise}
 
     def view(self, state: State) -> View:
         """Return the facts of a state that are judged."""
-        view, kept = self.masks.view(self._judged(state)), View()
+        foreign = [it for it in self._shared if not any(map(it.fits, self._own[it.table]))]
+        view, kept = (
+            without(self.masks.view(self._judged(state)), [*self.noise, *foreign], self.left_out),
+            View(),
+        )
         if not self._rules.ignore:
             return view
         for fact, count in view.items():
-            values, renewed = (
-                tuple(it for it in some if not self.is_ignored(fact.table, it[0]))
-                for some in (fact.values, fact.renewed)
-            )
-            kind = "touch" if fact.kind == "update" and not values else fact.kind
-            if renewed or kind != "touch":
-                kept[Fact(fact.table, kind, fact.key, values, fact.change, renewed)] += count
+            if rest := fact.without(
+                {it for it, _ in (*fact.values, *fact.renewed) if self.is_ignored(fact.table, it)}
+            ):
+                kept[rest] += count
         return kept
 
     def _judged(self, state: State) -> State:
         """Return a state without ignored tables, and without repeats of calls with PUT, DELETE or one key."""
-        kept: dict[object, Change] = {}
-        tables = {it.table for it in state}
-        for table in sorted(tables & self._fleeting):
-            self.unjudged[f"`{table}` is not judged since it expires, and comes and goes without faults"] = (
-                None
-            )
-        tables = {it for it in tables - self._fleeting if not self.is_ignored(it)}
-        for at, it in enumerate(it for it in state if it.table in tables):
-            key = (it.new or {}).get("idempotency")
-            if it.store == "stub" and (key or it.key.startswith(("PUT ", "DELETE "))):
-                # A retry may tell the time at which it was sent.
-                values = [each for each in written(it)[1].items() if not TIME.fullmatch(each[1] or "")]
-                kept[it.table, key, *values] = it
-            else:
-                kept[at] = it
-        return tuple(kept.values())
+        tables = {table for table in {it.table for it in state} if not self.is_ignored(table)}
+        changes = [it for it in state if it.table in tables]
+        return *(it for it in changes if it.store != "stub"), *_distinct(
+            it for it in changes if it.store == "stub"
+        )
 
     def is_ignored(self, table: str, path: str = "") -> bool:
         name = f"{table}.{path}" if path else table
@@ -142,7 +135,11 @@ class Comparison:
         state, wanted = self._judged(state), self._judged(wanted)
         found = differences(self.view(state), self.view(wanted))
         # Columns that are ignored still tell rows apart, so these count here.
-        unequal = differences(*map(self.masks.view, (state, wanted))) if self._rules.ignore else found
+        unequal = (
+            differences(*map(self.masks.view, (state, wanted)))
+            if self._rules.ignore or self.left_out
+            else found
+        )
         links = self._links.differences(state, wanted, {it.table for it in unequal})
         found = [*_with_offsets(found), *(it for it in links if not self.is_ignored(it.table, it.paths[0]))]
         return Match({it: self._guess(it, state, in_race) for it in found if not self._may_be_absent(it)})
@@ -157,7 +154,7 @@ class Comparison:
         fact, sides = difference.fact, filter(None, (difference.got, difference.wanted))
         paths = {path for it in sides for path, _ in it.values}
         columns = [it for it in difference.columns if it in paths]
-        if difference.columns and not columns:
+        if difference.is_renewal:
             return _RENEWED
         if difference.kind == "offset":
             return Guess("one entry may take the other back", is_general=False)
@@ -167,11 +164,11 @@ class Comparison:
                 difference
             ),
             "its keys are in cookies, so it holds sessions": fact.table in self.sessions,
-            "only the first run writes it, so it may set something up": fact.table in self.first_only,
             "the key expires, so it may be a cache": is_cached,
         }
         if text := next((it for it, holds in guesses.items() if holds), ""):
-            return Guess(text)
+            # A row that is unusual for this request may be the very work of another.
+            return Guess(text, is_general=not self.is_unusual(difference))
         if call_of(fact) and difference.kind == "doubled":
             key = words.shared_key(
                 [it for it in state if (it.table, it.key) == (fact.table, fact.change.key)]
@@ -183,6 +180,24 @@ class Comparison:
             return Guess(text, is_by_name=True, is_general=False) if text else None
         text = words.guess(difference, columns, has_other_work=self._has_other_work, in_race=in_race)
         return Guess(text, is_by_name=True) if text else None
+
+
+def _distinct(calls: Iterable[Change]) -> Iterator[Change]:
+    """Yield calls without idempotent repeats. A PUT or DELETE is marked if a later one has the same address."""
+    seen, addresses = set[object](), set[object]()
+    for it in sorted(calls, key=lambda it: -(it.new or {}).get("place", 0)):
+        row, (method, _, target) = dict(it.new or {}), it.key.partition(" ")
+        is_replacing = method in ("PUT", "DELETE")
+        if is_replacing or row.get("idempotency"):
+            # A retry may tell the time at which it was sent.
+            values = [each for each in written(it)[1].items() if not TIME.fullmatch(each[1] or "")]
+            if (call := (it.table, row.get("idempotency"), *values)) in seen:
+                continue
+            seen.add(call)
+        is_overwritten = is_replacing and (it.table, target) in addresses
+        if is_replacing:
+            addresses.add((it.table, target))
+        yield replace(it, new=row | {"overwritten": True}) if is_overwritten else it
 
 
 def _is_absent(difference: Difference) -> bool:

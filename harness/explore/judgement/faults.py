@@ -9,10 +9,11 @@ from dataclasses import replace
 
 from crosswind.harness.explore.judgement import words
 from crosswind.harness.explore.judgement.actions import Answer, Reply
-from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading, rows_of
 from crosswind.harness.explore.judgement.learning import Expected
+from crosswind.harness.explore.judgement.recovery import Spoiled, Step
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Change, Difference, State
 from crosswind.harness.explore.state.differences import column_names
@@ -116,7 +117,7 @@ class UnderFault:
         left, lasting = self._comparison.view(state), self._comparison.view(self._once.state)
         again = self._retry()
         locks = {it.table for it in left if it.change.expires and it not in lasting and it.kind == "insert"}
-        if locks and (again.answer is not Answer.SUCCESS or self._is_unchanged(state)):
+        if locks and again.answer is not Answer.SUCCESS:
             self.excused.append(f"{name} can leave `{min(locks)}` behind, and is refused until that expires")
             self._bench.stores.expire(locks)
             again = self._retry()
@@ -138,6 +139,8 @@ class UnderFault:
         if other:
             text = f"the state also reads as sound, except that {clause(other.differences)}"
             found = found.guessing(text, is_by_name=True)
+        elif locks and again.answer is Answer.SUCCESS and words.admits_failure(again, self._once.replies[0]):
+            found = found.guessing("the retry seems to be refused until a lock expires", is_by_name=True)
         elif all(it.kind == "touch" or words.uses_up_token(it) for it in left) and any(
             map(words.uses_up_token, left)
         ):
@@ -149,10 +152,6 @@ class UnderFault:
             replace(finding, tables=[*{it.table for it in former}]), self._expected.case
         )
         return finding
-
-    def _is_unchanged(self, state: State) -> bool:
-        now = self._bench.settle(lambda _: self._bench.pause_s, self._bench.within_s)
-        return not self._comparison.match(now, state).unexplained
 
     def _own_retry(self, failed: str, done: Match) -> Finding:
         """Judge an action that has retried by itself, and has left the work of two runs."""
@@ -209,19 +208,41 @@ class UnderFault:
         bench = self._bench
         bench.reset(self._expected.case.start, restarts=False)
         reply = bench.perform(self._action)
-        if bench.rules.restart:  # the roles remember the run before, so only an error tells something
+        if bench.restarted:  # the roles remember the run before, so only an error tells something
             bench.settle(lambda _: bench.pause_s, bench.within_s)
-            if reply.answer in (Answer.SUCCESS, Answer.REFUSAL, self._expected.serial[0].replies[1].answer):
+            if reply.answer in (Answer.SUCCESS, Answer.REFUSAL) or any(
+                it.replies[1].answer is reply.answer for it in self._expected.serial
+            ):
                 return None
         if reply.answer is not self._once.replies[0].answer:
+            self._expect_no_wear(Run((reply,), ()))
             return f"it {answered(reply)}", [], reply.answer is not Answer.NONE
         state = self._settle([self._once.state], 0.0, may_be_undone=False)
         match = self._comparison.match(state, self._once.state)
-        if found := match.unexplained:
+        # Chance or a timer may add work. What a broken application adds comes with work that it lacks.
+        if found := [it for it in match.unexplained if it.kind != "extra"]:
+            self._expect_no_wear(Run((reply,), state))
             return f"it {answered(reply)}, but {clause(found)}", found, not (state or bench.is_late)
         if match.differences:
             self.excused.append(f"in a run after a fault on {self._point.link}, {clause(match.differences)}")
         return None
+
+    def _expect_no_wear(self, run: Run) -> None:
+        """Raise Spoiled if a run has failed in a way that needs no fault, as when its token has expired."""
+        recovery, controls = self._bench.recovery, self._expected.controls
+        symptom = controls.symptom([self._action], run)
+        is_refused = run.replies[0].status.startswith(("3", "4"))
+        is_renewed = (
+            is_refused and symptom not in recovery.cures and recovery.take(self._expected.case, Step.LOGIN)
+        )
+        if is_renewed and not controls.symptom([self._action], controls.run([self._action])):
+            recovery.cured(symptom, Step.LOGIN)
+        # A restart also cures what a fault has broken, which mostly shows as an error.
+        is_curable = recovery.cures.get(symptom, Step.RESET) is not Step.RESET
+        if symptom in recovery.worn or (
+            is_curable and (is_refused or run.replies[0].answer is Answer.SUCCESS)
+        ):
+            raise Spoiled(symptom)
 
     def not_alive(self, kind: str, sentence: str) -> Finding:
         return Finding(Rule.ALIVE, self._point.faults[-1].link.replace(" ", ""), sentence, kind=kind)
@@ -271,6 +292,7 @@ class UnderFault:
 
     def _finding(self, rule: Rule, start: str, match: Match, end: str = "", kind: str = "") -> Finding:
         first = leading(match, [self._point.label, *(it.label for it in self._once.messages)])
+        self._expected.suspected = [*match.differences]
         sentence = f"{self._name} {start} {clause(first)}{end}"
         finding = finding_of(rule, self._expected.case, sentence, match, first, kind)
         kinds, wait = {it.kind for it in match.unexplained}, f"{self._bench.within_s:g} s"

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from crosswind.harness.explore.judgement.actions import Answer, Reply
+from crosswind.harness.explore.state import Change, State
 
 _HTTP = re.compile(r"(GET|HEAD|OPTIONS|POST|PUT|PATCH|DELETE) /.*?(?: -> (\d{3}))?")
 _READS = ("GET", "HEAD", "OPTIONS")
@@ -49,3 +50,8 @@ def answered(reply: Reply) -> str:
     if reply.status.startswith("with "):
         return f"{verb} {reply.status}"
     return f"{verb} ({reply.status})" if reply.status else verb
+
+
+def as_state(name: str, reply: Reply) -> State:
+    """Wrap the text of a reply in a state with one row, so that it can be masked and shown like a database row."""
+    return (Change(f"reply:{name}", "", None, {"body": reply.text.strip()}),)

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from crosswind.harness.explore.judgement.actions import Case, LeftOut, Rules
+from crosswind.checkers.verdict import Validity
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged, Rules
 from crosswind.harness.explore.judgement.bench import Bench
-from crosswind.harness.explore.judgement.learning import Expected, NotJudged, Runs
+from crosswind.harness.explore.judgement.controls import DID_NOTHING, Runs
+from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.runner import PATIENCE_S, WATCH_S
+from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.state import gaps_of
 from crosswind.harness.scripted import App
+from crosswind.reports.account import Effect
 
 
 class Rig:
@@ -63,8 +67,10 @@ class Rig:
                 self._expected[case.title] = self._learn(case)
             finally:
                 self.cluster.look_for_strangers(closely=False)
+        self.bench.case = self._expected[case.title].case
         return self._expected[case.title]
 
+    @timed("learning")
     def _learn(self, case: Case) -> Expected:
         """Make the runs without faults, and again if checksums show that a reset has missed a change."""
         stores = self.bench.stores
@@ -72,7 +78,7 @@ class Rig:
             self.verify()
         while True:
             try:
-                expected = Expected(self.bench, case.locate(self.bench) if case.locate else case, self._runs)
+                expected = self._recovered(case)
             except (NotJudged, LeftOut):
                 if not stores.verify(will_repeat=True):
                     raise
@@ -80,6 +86,41 @@ class Rig:
                 if not stores.verify(will_repeat=True):
                     return expected
             self._runs.clear()
+
+    def _recovered(self, case: Case) -> Expected:
+        """Learn a case, after a recovery if it does not do its work from the start."""
+        recovery = self.bench.recovery
+        try:
+            return self._located(case)
+        except LeftOut as error:
+            if error.effect is Effect.NONE:
+                raise
+            problem: Exception = error
+            symptom = str(error).rpartition(": it ")[2].partition(" in place of")[0]
+        except NotJudged as error:
+            may_be_stale = error.validity is Validity.VACUOUS and DID_NOTHING in recovery.cures
+            problem, symptom = error, DID_NOTHING if may_be_stale else error.symptom
+            if not (symptom and self._expected):  # nothing can be used up yet
+                raise
+        for step in recovery.steps(case, symptom):
+            try:
+                expected = self._located(case)
+            except (LeftOut, NotJudged) as error:
+                if isinstance(error, LeftOut) and error.effect is Effect.NONE:
+                    raise
+            else:
+                recovery.cured(symptom, step)
+                return expected
+        if isinstance(problem, LeftOut):
+            raise LeftOut(f"{problem} {recovery.remedy(symptom)}", problem.effect)
+        raise problem
+
+    def _located(self, case: Case) -> Expected:
+        bench = self.bench
+        bench.case = case
+        bench.probes.clear()
+        bench.case = case.locate(bench) if case.locate else case
+        return Expected(bench, bench.case, self._runs)
 
     def verify(self) -> None:
         """Check the resets of the trials so far by checksums. A change that they have missed becomes a gap."""

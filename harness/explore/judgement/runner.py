@@ -9,11 +9,13 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import Any
 
-from crosswind.harness.explore.judgement.actions import Answer, Case, Reply
-from crosswind.harness.explore.judgement.bench import Bench
+from crosswind.harness.explore.judgement.actions import Answer, Case, NotJudged, Reply
+from crosswind.harness.explore.judgement.bench import Bench, Run
+from crosswind.harness.explore.judgement.controls import TOO_MANY
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected
-from crosswind.harness.explore.judgement.replies import with_status
+from crosswind.harness.explore.judgement.recovery import Spoiled, Step
+from crosswind.harness.explore.judgement.replies import answered, with_status
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.races.scenario import OrderedScenario
@@ -32,6 +34,9 @@ _SMALL_POOL, _POOL = 4, 10
 # How often a fault is repeated to show damage that adds up, such as a connection that is never given back.
 _REPEATS = 25
 _REPEATING_S = 20.0
+# How often a trial is made anew, because its control has failed or has shown more that varies.
+MOST_ATTEMPTS = 10
+UNSTEADY = "each run without faults differs in a new way; name what timers write in `ignore`"
 
 
 class CaseRunner:
@@ -43,6 +48,8 @@ class CaseRunner:
         self.rig, self.case, self.number, self.cluster = rig, case, number, rig.cluster
         # Whether the trial repeats its fault until the application breaks.
         self._is_repeating = False
+        # Whether the application was brought back just before the trial, which therefore counts in any case.
+        self._is_fresh = False
         self._faulted: list[Message] = []
         self._replies: dict[int, Reply] = {}
 
@@ -73,6 +80,7 @@ class CaseRunner:
 
     def run(self, plan: Plan) -> Attempt:
         self._trace = Trace()
+        self.expected.trials += 1
         if plan.point is None:
             trial = self._judged(None, lambda it: self._in_order(plan.order, it))
             return Attempt(trial, trace=self._trace)
@@ -92,10 +100,54 @@ class CaseRunner:
         return trial
 
     def _judged(self, point: Point | None, run: Callable[[Trial], Finding | None]) -> Trial:
-        """Run a trial, and return it with its finding, if any.
+        """Run a trial until it has a good control, and return it with its finding, if any. Raises NotJudged."""
+        step, symptom = Step.RESET, ""
+        for _ in range(MOST_ATTEMPTS):
+            expected, recovery = self.expected, self.bench.recovery
+            if not self.bench.restarted or step is Step.LOGIN:
+                recovery.take(expected.case, step)
+            self._is_fresh, expected.controls.spoiled = step is not Step.RESET, ""
+            try:
+                trial = self._once(point, run)
+                is_settled = not trial.finding or self._is_controlled(trial.finding, trial.seconds, expected)
+                if expected.controls.spoiled and not self._is_fresh:
+                    raise Spoiled(expected.controls.spoiled)
+                if is_settled:
+                    return trial
+            except Spoiled as spoiled:
+                symptom = str(spoiled)
+                step = recovery.cures.get(symptom, Step.RESTART)
+        raise NotJudged(f"runs without faults often fail: one {symptom}" if symptom else UNSTEADY)
 
-        A new finding counts only if a run without faults still gives the expected result.
-        """
+    def _is_controlled(self, finding: Finding, seconds: float, expected: Expected) -> bool:
+        """Run a control for a finding that is new in this case. Return False if its trial must be made anew."""
+        if not self.cluster.is_running:
+            return True
+        is_new, resets = not expected.controlled.issuperset(finding.names), self.bench.recovery.resets
+        if finding.rule is Rule.ALIVE:
+            self.bench.restart(self.bench.programs)
+            if (
+                is_new
+                and not (finding.kind or finding.name in self.rig.confirmed)
+                and (symptom := expected.wears_out(resets))
+            ):
+                raise Spoiled(symptom)
+        if not is_new:
+            expected.broken.update(finding.tables)
+            if self.bench.recovery.cures and not (self._is_fresh or self.bench.restarted):
+                expected.controls.good_run(expected.case.actions[:1])
+            return True
+        was_hurried = (
+            expected.broken and self.bench.is_late
+        )  # a new finding needs the whole wait for late work
+        expected.broken.clear()
+        if was_hurried or expected.learn_again(0.0 if finding.rule is Rule.ALIVE else seconds):
+            return False
+        if self._is_fresh or not expected.controls.spoiled:
+            expected.controlled.update(finding.names)
+        return True
+
+    def _once(self, point: Point | None, run: Callable[[Trial], Finding | None]) -> Trial:
         expected, trial, began_s = self.expected, Trial(point), time.monotonic()
         restarts, is_gone = len(self.cluster.app.restarts), False
         self._faulted, self.rig.has_unverified_trials = [], True
@@ -121,14 +173,6 @@ class CaseRunner:
         if is_gone:
             with contextlib.suppress(Crashed):
                 self.cluster.end()
-        elif finding.rule is Rule.ALIVE:
-            self.bench.restart(self.bench.programs)
-        if expected.controlled.issuperset(finding.names):
-            expected.broken.update(finding.tables)
-        elif not is_gone and (expected.broken or expected.learn_again()):
-            expected.broken.clear()  # a new finding needs the whole wait for late work
-            return self._judged(point, run)
-        expected.controlled.update(finding.names)
         return trial
 
     def _under_fault(self, point: Point, trial: Trial) -> Finding | None:
@@ -152,14 +196,13 @@ class CaseRunner:
         except NoEffect:
             if not (trial.hit and is_silence):
                 trial.outcome = Outcome.NOT_HIT
-                bench.settle(lambda _: bench.quiet_s, bench.within_s)
-                # A dead connection of an earlier fault may have ended the action before this one could hit.
-                if (
-                    reply.answer is not Answer.SUCCESS
-                    and self.cluster.was_hit
-                    and judge.stays_alive(_POOL, is_known_to_break=False)
-                ):
-                    bench.restart(bench.programs)
+                run = Run((reply,), bench.settle(lambda _: bench.quiet_s, bench.within_s))
+                if expected.controls.symptom(expected.case.actions, run):
+                    # A dead connection of an earlier fault may have ended the action before this one could hit.
+                    is_broken = reply.answer in (Answer.ERROR, Answer.NONE) and self.cluster.was_hit
+                    if is_broken and judge.stays_alive(_POOL, is_known_to_break=False):
+                        bench.restart(bench.programs)
+                    expected.controls.good_run(expected.case.actions)
                 return None
         trial.excused = judge.excused
         if not is_waiting:
@@ -177,7 +220,12 @@ class CaseRunner:
         # Runs whose work goes on after the reply are slow, so they are many only where something has broken.
         quick_runs = 0 if bench.is_late else max(_SMALL_POOL, int(0.5 / (expected.alone[0].seconds + 0.01)))
         runs = _POOL if self._is_repeating else max(1, min(_POOL, quick_runs)) if is_thorough else 1
-        broken = judge.stays_alive(runs, is_known_to_break=is_known)
+        try:
+            broken = judge.stays_alive(runs, is_known_to_break=is_known)
+        except Spoiled:
+            if not self._is_fresh:
+                raise
+            broken = None
         if broken and finding:
             bench.restart(bench.programs)
         return broken.beside(finding) if broken else finding
@@ -258,7 +306,11 @@ class CaseRunner:
         self._replies = {}
         with contextlib.closing(OrderedScenario(self._race, 6 * self.rig.rules.timeout_s)) as scenario:
             scenario.order = order
-            scenario.pause_s = max(it.pause_s for it in self.expected.alone)
+            scenario.pause_s = max(it.seconds for it in self.expected.alone)
+            scenario.background = self.cluster.traffic.background.beside(
+                [it.messages for it in self.expected.runs_of([action])]
+                for action in self.expected.case.actions
+            )
             try:
                 scenario.run(self.cluster.app)
             except Stuck:
@@ -291,4 +343,14 @@ class CaseRunner:
             return None
         race = Race(self.bench, self.expected, replies, trace.deadlock)
         trial.excused = race.excused
-        return race.judge()
+        finding, expected = race.judge(), self.expected
+        self._faulted = [*self.messages]
+        # A race that ends like a serial order is its own control. A request that was turned away needs one.
+        ab, ba = ([*map(answered, it.replies)] for it in expected.serial)
+        if [*map(answered, replies)] not in (ab, ba[::-1]) and not self._is_fresh:
+            for action, reply in zip(expected.case.actions, replies, strict=True):
+                if reply.status == TOO_MANY:  # the limit may be refilled just in time for a control
+                    raise Spoiled(answered(reply))
+                if expected.controls.is_unusual(action, reply):
+                    expected.controls.good_run([action])
+        return finding

@@ -10,8 +10,8 @@ from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.comparison import Match
 from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading
-from crosswind.harness.explore.judgement.learning import Expected, as_state
-from crosswind.harness.explore.judgement.replies import answered
+from crosswind.harness.explore.judgement.learning import Expected
+from crosswind.harness.explore.judgement.replies import answered, as_state
 from crosswind.harness.explore.state import State, show
 from crosswind.harness.explore.state.differences import column_names
 from crosswind.harness.explore.state.masks import id_in, written
@@ -71,6 +71,8 @@ class Race:
         match, end = min(
             ends, key=lambda it: (len(it[0].unexplained), len(self._misfits(it[1])), it[0].distance)
         )
+        if match.differences:
+            self._expected.suspected = [*match.differences]
         found = [
             self._of_state(state, match) if match.differences else None,
             self._of_replies(state, end) if self._misfits(end) else None,

@@ -6,16 +6,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
-from crosswind.harness.explore.judgement.actions import Case, LeftOut
-from crosswind.harness.explore.judgement.learning import NotJudged
+from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
+from crosswind.harness.explore.judgement.chance import beside_controls
 from crosswind.harness.explore.judgement.planner import CasePlanner
 from crosswind.harness.explore.judgement.rig import Rig
-from crosswind.harness.explore.judgement.runner import CaseRunner
+from crosswind.harness.explore.judgement.runner import MOST_ATTEMPTS, UNSTEADY, CaseRunner
 from crosswind.harness.explore.judgement.side_effects import Watch
 from crosswind.harness.explore.races.source import RaceSource
 from crosswind.harness.explore.running.attempt import Attempt, Plan
@@ -27,9 +28,11 @@ from crosswind.harness.explore.state import StoreError
 from crosswind.harness.scripted import Crashed
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
+from crosswind.reports.exploration.finding import Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, case_line, found_line
 from crosswind.reports.exploration.result import (
     ASSUMPTIONS,
+    BLIND_SPOTS,
     CASES,
     FAULTS,
     ORDERS,
@@ -124,7 +127,16 @@ class CaseSource:
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         assert self._source
-        return self._source.confirm(plan, failed)
+        confirm, confirmed = partial(self._source.confirm, plan), self._shared.rig.confirmed
+        for _ in range(MOST_ATTEMPTS):
+            if failed.trial.outcome is not Outcome.FAIL or not (finding := failed.trial.finding):
+                return failed
+            if finding.rule is Rule.ALIVE or finding.gap:
+                return confirm(failed)
+            if made := beside_controls(failed, confirm, self.runner.expected, confirmed):
+                return made
+            failed = self._source.attempt(plan, None)
+        raise NotJudged(UNSTEADY)
 
     def symptoms(self, trial: Trial) -> set[object]:
         return {*trial.finding.names} if trial.finding else set()
@@ -199,6 +211,12 @@ class CaseSource:
             is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
             whole.account.enter(it if is_shared else replace(it, case=f"{self.case.title}: {it.case}"))
         whole.note(*comparison.unjudged)
+        for pattern in sorted(comparison.left_out, key=str):
+            reason = "a timer, a buffer or chance changes that without faults"
+            if pattern.path:
+                whole.note(f"{pattern} is left out: {reason}")
+            else:
+                whole.account.leave_out(BLIND_SPOTS, pattern, f"{reason}; if it is late work, raise quiet_s")
         whole.masks = sorted({*whole.masks, *comparison.masks.listed()})
         whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
         self.entry.trials = len(result.trials)

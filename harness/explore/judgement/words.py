@@ -39,10 +39,6 @@ _KEY = re.compile(r"idempot|dedup|(?<!\.x)-request-id", re.IGNORECASE)
 _FLAG = re.compile(r"delet|remov|activ|enabled|subscribed|visible|hidden|stat(us|e)|^is_", re.IGNORECASE)
 _DELETES = _words(r"(delete|remove|destroy|discard|log_?out|unsubscribe)\w*")
 UNDOES = _words(r"refunds?|void|cancel\w*|revers\w*|rollback|release")
-# Numbers that may come from a sequence or a clock, which no reset turns back.
-DRAWN = re.compile(
-    r"(id|_by|_no|_at|_ms|seq|ref|number|version|revision|time|duration)$|^last|^current", re.IGNORECASE
-)
 
 
 def is_bookkeeping(fact: Fact) -> bool:

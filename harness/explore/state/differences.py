@@ -50,6 +50,12 @@ class Difference:
         return tuple(sorted({path for path, _ in (*self.fact.values, *self.fact.renewed)}))
 
     @property
+    def is_renewal(self) -> bool:
+        """Tell whether only renewed times differ."""
+        others = {path for it in (self.got, self.wanted) if it for path, _ in it.values}
+        return bool(self.columns) and others.isdisjoint(self.columns)
+
+    @property
     def is_surplus(self) -> bool:
         return self.kind in ("extra", "doubled") and self.fact.kind == "insert"
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -22,17 +21,17 @@ class Calls:
         self.restore({})
 
     def delta(self) -> Delta:
-        lines = Counter(self._file.read_text().split("\n")[:-1])  # the last one may be half written
-        return {(self._table, it): count for it, count in lines.items()}
+        lines = self._file.read_text().split("\n")[:-1]  # the last one may be half written
+        return {(self._table, it): 1 for it in enumerate(lines)}
 
     def restore(self, wanted: Delta) -> None:
-        self._file.write_text("".join(f"{line}\n" * count for (_, line), count in wanted.items()))
+        self._file.write_text("".join(f"{line}\n" for _, (_, line) in sorted(wanted)))
 
     def changes(self, delta: Delta) -> Iterator[Change]:
-        for (table, line), count in delta.items():
-            call = json.loads(line)
+        for (table, (place, line)), count in delta.items():
+            call = json.loads(line) | {"place": place}
             old, new = (None, call) if count > 0 else (call, None)
-            yield from [Change(table, call["call"], old, new, "stub")] * abs(count)
+            yield Change(table, call["call"], old, new, "stub")
 
     def close(self) -> None:
         pass

@@ -2,23 +2,25 @@
 
 An id stands for the contents of its row. A column is a link if, in runs without faults, each of its varying values is
 the id of a new row of one table. Sequences often run in step, so several tables may fit. A link is then wrong only if
-it is wrong for all of them.
+it is wrong for all of them. Two columns that share a random token in every run must do so in a trial too.
 """
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from itertools import pairwise
 
 from crosswind.checkers.words import count
 from crosswind.harness.explore.state.differences import Difference, show
-from crosswind.harness.explore.state.masks import Fact, Masks, id_in, written
+from crosswind.harness.explore.state.masks import TIME, Fact, Masks, id_in, written
 from crosswind.harness.explore.state.tracker import State
 
 # A table, the key of an updated row or "" for new rows, and a path.
 _Column = tuple[str, str, str]
 # A new row, or None for any other, with the rows that refer to it and their numbers.
 _Family = tuple[Fact | None, frozenset[tuple[Fact, int]]]
+_TOKEN_LENGTH = 6
 
 
 class _Graph:
@@ -40,6 +42,18 @@ class _Graph:
             for value, facts in self.holders[column].items()
         )
 
+    def copies(self) -> set[tuple[_Column, _Column]]:
+        """Return the pairs of columns that share a value which is too long for a coincidence."""
+        columns = defaultdict(list)
+        for column, values in self.holders.items():
+            for it in values:
+                if len(it) >= _TOKEN_LENGTH and not (it.isdecimal() or TIME.search(it)):
+                    columns[it].append(column)
+        return {pair for some in columns.values() for pair in pairwise(sorted(some))}
+
+    def shared(self, one: _Column, other: _Column) -> int:
+        return len(self.holders[one].keys() & self.holders[other].keys())
+
 
 class Links:
     """The columns that hold ids of new rows, with the tables that each may refer to."""
@@ -47,11 +61,16 @@ class Links:
     def __init__(self, masks: Masks) -> None:
         self._masks = masks
         self._targets: dict[_Column, set[str]] = {}
+        self._copies: dict[tuple[_Column, _Column], bool] = {}
 
     def learn(self, states: Sequence[State]) -> None:
-        if all(it == states[0] for it in states) or all(it.old for it in states[0]):
+        if all(it == states[0] for it in states):
             return
         graphs = [_Graph(it, self._masks) for it in states]
+        for pair in graphs[0].copies():
+            self._copies[pair] = (
+                self._copies.get(pair, True) and len({it.shared(*pair) for it in graphs}) == 1
+            )
         for column in [*graphs[0].holders]:
             values = [{*it.holders[column]} for it in graphs]
             constant = set.intersection(*values)
@@ -68,12 +87,15 @@ class Links:
             }
 
     def extent(self) -> int:
-        return sum(map(len, self._targets.values()))
+        return sum(map(len, self._targets.values())) + sum(self._copies.values())
 
     def differences(self, state: State, wanted: State, skipped: Collection[str]) -> Iterator[Difference]:
         """Yield the wrong links. skipped: the tables whose rows differ anyway, and so cannot stand for their ids"""
         links = {it: to for it, to in self._targets.items() if to and {it[0], *to}.isdisjoint(skipped)}
-        if not (links and state):
+        copies = [
+            (a, b) for (a, b), holds in self._copies.items() if holds and {a[0], b[0]}.isdisjoint(skipped)
+        ]
+        if not ((links or copies) and state):
             return
         graphs = _Graph(state, self._masks), _Graph(wanted, self._masks)
         for column, tables in links.items():
@@ -84,6 +106,13 @@ class Links:
             if all(got - usual and usual - got for got, usual in pairs):
                 got, usual = pairs[0]
                 yield _difference(column[2], got - usual, usual - got)
+        for one, other in copies:
+            if graphs[0].holders[one] and graphs[0].shared(one, other) < graphs[1].shared(one, other):
+                row, twin = (next(iter(it.holders[one].values()))[0] for it in graphs)
+                targets = tuple(
+                    f"{it} in `{other[0]}.{other[2]}`" for it in ("another value", "the same value")
+                )
+                yield Difference(row.table, "link", row, twin, paths=(one[2],), targets=targets)
 
 
 def _difference(path: str, got: Collection[_Family], usual: Collection[_Family]) -> Difference:

@@ -7,7 +7,7 @@ import math
 import re
 import time
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import Literal
@@ -51,6 +51,20 @@ class Fact:
     values: tuple[tuple[str, Leaf], ...] = field(repr=False)
     change: Change = field(compare=False, repr=False)
     renewed: tuple[tuple[str, Leaf], ...] = field(default=(), repr=False)
+
+    def without(self, paths: Collection[str]) -> Fact | None:
+        """Return the fact without these paths, or None if nothing is left of an update."""
+        if not paths:
+            return self
+        values, renewed = (
+            tuple(it for it in some if it[0] not in paths) for some in (self.values, self.renewed)
+        )
+        kind = "touch" if self.kind == "update" and not values else self.kind
+        return (
+            Fact(self.table, kind, self.key, values, self.change, renewed)
+            if renewed or kind != "touch"
+            else None
+        )
 
 
 View = Counter[Fact]
@@ -102,7 +116,10 @@ class Masks:
                         if leaf is not None:
                             seen[fact.table, fact.key, path][run][leaf] += 1
             for place, runs in seen.items():
-                varies = any(it != runs[0] and it.total() == runs[0].total() for it in runs)
+                varies = any(
+                    it != runs[0] if it.total() == runs[0].total() else it and runs[0] and not it & runs[0]
+                    for it in runs
+                )
                 if varies and self._levels.get(place, _TIMES) == level:
                     self._levels[place] = level + 1
                     self._views.clear()
@@ -111,14 +128,12 @@ class Masks:
         """Learn which times are compared exactly, and which are renewed only now and then."""
         chosen, runs = zip(*map(self._times, states), strict=True)
         self._chosen |= set.intersection(*chosen)
-        for place, (old, new) in {place: it for run in runs for place, it in run.items()}.items():
+        for place, (_, new) in {place: it for run in runs for place, it in run.items()}.items():
             column, seen = place[::2], [place in run for run in runs]
-            # Runs within one second read the same whole second from the clock, so equality alone proves nothing.
-            is_round = ((_seconds(new) or 0) - (_seconds(old) or 0)) % 30 == 0
-            is_proof = is_round or bool(_FRACTION.search(new[0]))
+            # Runs within one second may read the same time from the clock. A later control then corrects this.
             is_same = all(seen) and all(run[place][1][0] == new[0] for run in runs)
             is_now = -_DAY_S < (_seconds(new) or 0) - time.time() < 2
-            is_computed = is_same and is_proof and not is_now
+            is_computed = is_same and not is_now
             self._is_computed[column] = is_computed and self._is_computed.get(column, True)
             # Early runs lack a renewal while the old time is still the current second.
             if seen != sorted(seen):
@@ -165,7 +180,11 @@ class Masks:
         before, after = TIME.fullmatch(old or ""), TIME.fullmatch(new or "")
         if not (before and after) or (_seconds(after) or 0) < (_seconds(before) or 0):
             return False
-        return self._day(after) in ("<time>", self._day(before))
+        return not self._is_far(_seconds(after) or 0) and self._day(after) in ("<time>", self._day(before))
+
+    def _is_far(self, at: float) -> bool:
+        """Tell whether a time is too old to come from the clock. It may well be a large number instead."""
+        return at < self._now - 400 * _DAY_S
 
     def _masked(self, table: str, key: str, values: dict[str, Leaf]) -> tuple[tuple[str, Leaf], ...]:
         masked = []
@@ -195,14 +214,17 @@ class Masks:
         return f"<time{days:+}d>" if days not in (-1, 0) else "<time>"
 
     def _times(self, state: State) -> tuple[set[str], _Moves]:
-        """Return the times that look hand-picked, like appointments, and the updates from one time to another."""
+        """Return the times that count exactly if all runs have them, and the updates from one time to another."""
         chosen, moves = set(), _Moves()
         for change in state:
             old, new = written(change)
             for path, leaf in new.items():
                 for it in TIME.finditer(leaf or ""):
-                    at = _seconds(it)
-                    if ":" in it[0] and at and at % 60 == 0 and not -_DAY_S < at - self._now < 3600:
+                    at = _seconds(it) or self._now
+                    is_picked = ":" in it[0] and at % 60 == 0 and not -_DAY_S < at - self._now < 3600
+                    # No two runs read the same fraction of a second from the clock.
+                    is_exact = _FRACTION.search(it[0]) and not -_DAY_S < at - time.time() < 2
+                    if is_picked or (is_exact and not old.get(path)) or self._is_far(at):
                         chosen.add(it[0])
                     if it[0] == leaf and (before := TIME.fullmatch(old.get(path) or "")):
                         moves[change.table, change.key, path] = before, it
@@ -216,7 +238,7 @@ def written(change: Change) -> tuple[dict[str, Leaf], dict[str, Leaf]]:
         # The headers of a call hold credentials, traces and counts of retries, and not its work.
         is_call = change.store == "stub"
         return {}, dict(
-            leaves({name: it for name, it in after.items() if not (is_call and name == "headers")})
+            leaves({name: it for name, it in after.items() if not (is_call and name in ("headers", "place"))})
         )
     columns = [it for it in {**before, **after} if before.get(it) != after.get(it)]
     old, new = (dict(leaves({it: row[it] for it in columns if it in row})) for row in (before, after))

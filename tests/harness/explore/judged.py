@@ -1,6 +1,7 @@
 """A service on Redis and a stub with one defect, or one harmless habit, for each path."""
 
 import contextlib
+import itertools
 import json
 import os
 import threading
@@ -14,6 +15,7 @@ from redis.retry import Retry
 
 db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None, retry=Retry(NoBackoff(), 0))
 slots, one_at_a_time, seen = threading.Semaphore(3), threading.Lock(), set()
+counter = itertools.count()
 
 
 def retried(write):
@@ -125,6 +127,31 @@ def remembers():
     if not seen:
         seen.add(1)
         db.set("remembered", 1)
+
+
+def limited():
+    if next(counter) >= 12:
+        return 429, {}
+    db.set("limited", int(db.get("limited") or 0) + 1)
+    return None
+
+
+def drifts():
+    db.set("total", next(counter) + 1)
+
+
+def queues():
+    db.incr("queued")
+    if next(counter) % 7 == 5:
+        db.set("sweep", "due")
+
+
+def seldom():
+    try:
+        db.set("seldom", 1)
+    except redis.RedisError:
+        if next(counter) % 5:
+            raise
 
 
 def nothing():

@@ -101,12 +101,47 @@ def test_a_silent_connection_is_a_note_unless_other_requests_hang_too():
     assert sum("silent connection" in it for it in result.notes) == 1
 
 
-def test_a_read_is_vacuous_and_state_in_memory_is_unknown():
+def test_a_read_is_vacuous_and_state_in_memory_gets_restarts():
     result = judged("nothing remembers", "lose-reply")
     nothing, remembers = result.cases
     assert nothing.validity is Validity.VACUOUS and "changes nothing" in nothing.problem
-    assert 'restart = ["api"]' in remembers.problem and result.exit_code == 2
-    assert judged("remembers", "lose-reply", Rules(restart=["api"])).exit_code == 0
+    assert remembers.validity is Validity.YES and any("a restart helped" in it for it in result.notes)
+
+
+def raced(name):
+    return explore_cases(
+        ROLES, [Case((posting(name),) * 2)], Rules(), "race", title="t", command=str, fail_fast=True
+    )
+
+
+@pytest.mark.long
+def test_a_rate_limit_hides_no_race():
+    assert names_of(raced("limited")) == ["serial:limited+limited:db:limited"]
+
+
+@pytest.mark.long
+def test_a_rate_limit_is_no_damage_of_a_fault():
+    result = judged("limited", "lose-request")
+    assert result.exit_code == 0 and all(it.hit for it in result.trials)
+
+
+@pytest.mark.long
+def test_a_number_that_survives_the_reset_is_not_masked():
+    def prepare(app):
+        redis.from_url(f"redis://{app.address('db')}", protocol=2).set("total", 0)
+
+    result = judged("drifts", "lose-request", Rules(prepare=prepare))
+    assert not result.masks and any("a restart with each reset" in it for it in result.notes)
+
+
+def test_what_controls_also_show_is_chance():
+    result = raced("queues")
+    assert result.exit_code == 0 and not result.to_review and any("db:sweep" in it for it in result.gaps)
+
+
+@pytest.mark.long
+def test_a_bug_that_shows_one_time_in_five_is_confirmed():
+    assert names_of(judged("seldom", "lose-request")) == ["acknowledged:seldom:db:seldom:missing"]
 
 
 @pytest.mark.long
@@ -128,4 +163,4 @@ def test_a_python_scenario_needs_no_assertion(monkeypatch):
     again = crosswind.Rules(known=[finding.name])
     with pytest.warns(crosswind.IncompleteExploration):
         result = crosswind.explore({"db": crosswind.Redis()}, visit, judge=again)
-    assert len(result.trials) == 1 and names_of(result) == [finding.name]
+    assert {it.trials for it in result.cases} == {1} and names_of(result) == [finding.name]

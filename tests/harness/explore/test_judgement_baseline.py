@@ -109,6 +109,12 @@ def test_a_wrong_file_is_refused_and_left_alone(text, file):
     assert file.read_text() == text
 
 
+def test_a_finding_leads_with_what_the_baseline_lacks(file):
+    file.write_text('["orders:doubled"]')
+    [finding] = explored(found(ORDER, ORDER), baseline=file).new_findings
+    assert "audit_log" in finding.name and finding.sentence.startswith("`audit_log` lacks a row")
+
+
 def test_accept_needs_a_file():
     with pytest.raises(PlanError, match="--baseline"):
         explored(accept=True)

@@ -11,12 +11,14 @@ from crosswind.harness.explore.judgement.bench import Run
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged
+from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.judgement.words import admits_failure, uses_up_token
 from crosswind.harness.explore.search.stopping import Limits, Stopped, note_stop
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
+from crosswind.harness.explore.state.noise import Noise
 from crosswind.reports.exploration.finding import Finding, Rule
 from crosswind.reports.exploration.judgement import CaseResult, Judgement, summary
 from crosswind.reports.exploration.page import write_report
@@ -154,27 +156,6 @@ def test_a_value_that_varies_in_one_row_masks_no_other_row():
     assert comparison.match(state(5, 20), state(7, 10)).differences
 
 
-def test_a_number_that_survives_the_reset_is_not_masked_away_but_an_id_is():
-    def learn(column):
-        numbers, bench = iter(range(90, -90, -10)), bench_of([], [], (), [])
-        bench.run = lambda actions, *_: Run(
-            (ok(),) * len(actions), (changed("accounts", column, 100, next(numbers)),)
-        )
-        bench.app, bench.programs = SimpleNamespace(roles={"api": "api"}), ["api"]
-        return Expected(bench, Case((Action("pay", print),)), {})
-
-    assert learn("order_id").comparison.masks.listed() == ["accounts.order_id"]
-    with pytest.raises(NotJudged, match=r'`accounts.balance` goes on .* restart = \["api"\]'):
-        learn("balance")
-
-
-def test_a_lock_that_only_some_runs_show_is_not_judged():
-    comparison = Comparison(Rules(), ())
-    comparison.learn([(HOLD,), (HOLD, CACHED)])
-    assert not comparison.match((HOLD, CACHED), (HOLD,)).differences
-    assert comparison.match((CACHED,), (HOLD,)).differences
-
-
 def test_the_user_names_caches_and_what_to_ignore():
     price, other = new("db:price", value=1), new("db:price", value=2)
     assert differs([ORDER, price], [ORDER]) and not differs([ORDER, price], [ORDER], cache=["^db:"])
@@ -251,7 +232,9 @@ def bench_of(once, twice, replies, end):
     """Return a bench on which one run, or two, end so; and on which a trial ends in the state `end`."""
     return SimpleNamespace(
         rules=Rules(),
-        run=lambda actions, *_: Run(replies[: len(actions)], tuple((once, twice)[len(actions) - 1])),
+        run=lambda actions, *_: Run(
+            replies[: len(actions)], tuple((once, twice)[len(actions) - 1]), halfway=tuple(once)
+        ),
         settle=lambda *_: tuple(end),
         within_s=0,
         pause_s=0,
@@ -259,6 +242,13 @@ def bench_of(once, twice, replies, end):
         traffic=SimpleNamespace(messages=[]),
         stores=SimpleNamespace(keep_order=lambda _: False),
         calls=list,
+        noise=Noise(),
+        recovery=Recovery(list),
+        probes={},
+        sequences=set(),
+        awaited=set(),
+        gap_s=0,
+        watch_idle=lambda *_: False,
         read=tuple,
         perform=lambda _: ok(),
     )
@@ -357,7 +347,8 @@ def test_two_successes_may_name_the_one_new_row():
 
     def run(actions, *_):
         at = next(ids)
-        return Run((ok(f'{{"id": {at}}}'), CONFLICT)[: len(actions)], (new("tags", key=str(at), id=at),))
+        state = (new("tags", key=str(at), id=at),)
+        return Run((ok(f'{{"id": {at}}}'), CONFLICT)[: len(actions)], state, halfway=state)
 
     bench.run = run
     expected = Expected(bench, Case((Action("tag", print),) * 2), {})
@@ -387,14 +378,6 @@ def test_a_lost_extension_of_a_time_is_to_review_also_beside_another_change():
         return Change("meters", "1", {"n": 0, "until": NOW}, {"n": 2, "until": until.isoformat()})
 
     assert not differs([extended(2)], [extended(1)]) and not differs([extended(2)], [extended(0)])
-
-
-def test_runs_that_differ_name_all_their_columns():
-    states = iter([(ORDER,), (ORDER, changed("a", "x", 1, 2)), (ORDER, changed("b", "y", 1, 2))])
-    bench = bench_of([], [], (), [])
-    bench.run, bench.programs = lambda *_: Run((ok(),), next(states)), []
-    with pytest.raises(NotJudged, match=r"differ: `b.y`, `a.x`\."):
-        Expected(bench, Case((Action("pay", print),)), {})
 
 
 def test_a_2xx_is_a_promise():
@@ -504,3 +487,35 @@ def test_the_steps_of_one_defect_are_one_finding_and_a_known_one_hides_no_other(
     result.add(failed("mails", sentence="<img src=x>"), "", ["atomic:sign_up:projects"])
     assert [it.name for it in result.new_findings] == ["atomic:sign_up:mails"] and result.exit_code == 1
     assert "&lt;img src=x&gt;" in write_report(result, tmp_path).read_text()
+
+
+def test_a_retry_that_is_taken_for_a_duplicate_loses_the_work_although_the_mark_expires():
+    bench = bench_of([ORDER], [ORDER], (ok(), ok()), [HOLD])
+    assert under_fault(bench, BROKEN).tables == ["orders"]
+
+
+def test_a_time_that_all_runs_share_and_a_number_that_looks_like_one_count_exactly():
+    assert differs(*([changed("disks", "used", 1_650_000_000, 1_650_000_000 + it)] for it in (14, 7)))
+    soon = datetime.now(UTC).replace(microsecond=7) + timedelta(hours=1)
+    first, second = (new("visits", at=str(soon + timedelta(minutes=it))) for it in (0, 10))
+    assert differs([first, second], [first, first])
+
+
+def test_the_last_put_to_an_address_counts():
+    def puts(bodies):
+        return tuple(
+            new("bank:calls", store="stub", key="PUT /a", body=it, place=at) for at, it in enumerate(bodies)
+        )
+
+    assert differs(puts("ab"), puts("ba"))
+    assert not Comparison(Rules(), ()).match(puts("abab"), puts("ab")).differences
+
+
+def test_copies_of_a_random_token_must_stay_equal():
+    def state(one, other):
+        return changed("apps", "code", "", one * 20), changed("kv:app", "string", "", other * 20)
+
+    comparison = Comparison(Rules(), ())
+    comparison.learn([state(*"aa"), state(*"bb")])
+    assert not comparison.match(state(*"cc"), state(*"aa")).differences
+    assert comparison.match(state(*"cd"), state(*"aa")).suspects

@@ -408,7 +408,10 @@ def test_calls_to_a_stub_are_rows_and_a_folder_is_reset(app, tmp_path):
         (tmp_path / "more").touch()
         assert [(it.table, it.new["body"]) for it in stores.read()] == [
             ("provider:calls", {"amount": "5"})
-        ] * 3
+        ] * 4
+        assert (
+            sum(it.new.get("idempotency") == "k" and "Host" in it.new["headers"] for it in stores.read()) == 2
+        )
         later = stores.snapshot()
         stores.reset()
         assert (stores.read(), [it.read_text() for it in tmp_path.iterdir()]) == ((), ["old"])

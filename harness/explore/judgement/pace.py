@@ -1,0 +1,36 @@
+"""Learns how long the work of each action goes on after its reply."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable
+
+from crosswind.harness.explore.state import Difference, View, differences
+from crosswind.harness.explore.state.noise import Noise
+
+
+class Pace:
+    """The late changes of runs without faults. One that turns out to be a timer's no longer counts."""
+
+    def __init__(self, noise: Noise) -> None:
+        self._noise = noise
+        # By action, and by table, columns and whether it came unannounced: the longest pause before a change.
+        self._pauses: dict[str, dict[tuple[object, bool], tuple[float, Difference]]] = defaultdict(dict)
+
+    def note(self, action: str, before: View, after: View, pause_s: float) -> None:
+        # A job that waits in a store is changed or deleted by its worker, so the state shows that work is due.
+        is_unannounced, pauses = before <= after, self._pauses[action]
+        for it in differences(after, before):
+            key = (it.table, it.columns), is_unannounced
+            if key not in pauses or pauses[key][0] < pause_s or self._noise.hides(pauses[key][1]):
+                pauses[key] = pause_s, it
+
+    def gap_s(self, actions: Iterable[str], *, only_unannounced: bool = False) -> float:
+        """Return the longest pause within the late work of these actions, or 0 if they have none."""
+        pauses = [
+            pause_s
+            for action in actions
+            for (_, is_unannounced), (pause_s, change) in self._pauses[action].items()
+            if (is_unannounced or not only_unannounced) and not self._noise.hides(change)
+        ]
+        return max(pauses, default=0.0)

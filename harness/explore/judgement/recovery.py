@@ -1,0 +1,76 @@
+"""Brings an application back when a reset of its stores is not enough, as with tokens, rate limits and caches."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+
+from crosswind.harness.explore.judgement.actions import Case
+
+# If a case needs a restart again within so many resets, it is cheaper to restart with each of them.
+_SOON = 3
+
+
+class Step(StrEnum):
+    RESET = "another reset"
+    LOGIN = "new credentials"
+    RESTART = "a restart"
+
+
+class Spoiled(Exception):
+    """A trial does not count, since the application had stopped doing its work. The message is the symptom."""
+
+
+class Recovery:
+    """Tries the cheapest steps first, and remembers which one has cured each symptom, such as "answered 429".
+
+    forgetful: the names of the cases whose services are restarted with each reset
+    worn:      the symptoms that were seen to appear in freshly started services, without any fault
+    resets:    the number of resets since the last restart
+    """
+
+    def __init__(self, restart: Callable[[], None]) -> None:
+        self._restart, self._began_s = restart, time.monotonic()
+        self.cures: dict[str, Step] = {}
+        self.forgetful: set[str] = set()
+        self.worn: set[str] = set()
+        self.resets = 0
+        self._incurable: dict[str, float] = {}
+        self._restarted_for = ""
+
+    def steps(self, case: Case, symptom: str) -> Iterator[Step]:
+        """Take one step after another, and yield after each. The caller stops, and calls `cured`, if it has helped."""
+        since_s = time.monotonic() - self._began_s
+        for step in sorted(Step, key=lambda it: it is not self.cures.get(symptom)):
+            # A restart may take a minute, and many cases may share a symptom.
+            is_futile = step is Step.RESTART and symptom in self._incurable and symptom not in self.cures
+            if not is_futile and self.take(case, step, symptom):
+                yield step
+        self._incurable.setdefault(symptom, since_s)
+
+    def take(self, case: Case, step: Step, symptom: str = "") -> bool:
+        """Take a step, and return whether it applies to the case."""
+        if step is Step.RESTART:
+            if self.cures.get(symptom) is step and self._restarted_for == case.name and self.resets <= _SOON:
+                self.forgetful.add(case.name)
+            self._restart()
+            self._restarted_for = case.name
+        has_expired = step is not Step.RESET and case.credentials and case.credentials.expire()
+        return step is not Step.LOGIN or bool(has_expired)
+
+    def cured(self, symptom: str, step: Step) -> None:
+        self.cures[symptom] = step
+
+    def remedy(self, symptom: str) -> str:
+        return (
+            f"since {self._incurable[symptom]:.0f} s, and a restart does not help."
+            " If a token has expired or a limit is used up, raise it in the application's settings"
+        )
+
+    @property
+    def notes(self) -> list[str]:
+        notes = [f"a run without faults {symptom}, and {step} helped" for symptom, step in self.cures.items()]
+        return notes + [
+            f"{it} needs a restart with each reset, which is slow" for it in sorted(self.forgetful)
+        ]
