@@ -114,8 +114,8 @@ def _ranks(trial: Trial, statements: Sequence[Statement]) -> dict[Statement, int
         texts = [it.text for it in conflict]
         ranks = {it: rank for it, rank in ranks.items() if rank <= 2 or it.commits}
         twins = {(it.actor, it.text): it for it in reversed(statements) if it.text in texts}
-        reads = [it for it in statements[: statements.index(conflict[1])] if it.text == texts[0]]
-        twins |= {(it.actor, it.text): it for it in (*reads, *conflict)}
+        # The first read of its kind stays too, since an ORM may read again just before it writes.
+        twins |= {(it.actor, it.text): it for it in conflict[1:]}
         ranks |= dict.fromkeys(twins.values(), 1) | dict.fromkeys(conflict, 0)
     return ranks
 
