@@ -91,7 +91,7 @@ def as_junit(result: SearchResult) -> bytes:
     return bytes(tostring(root, encoding="utf-8", xml_declaration=True))
 
 
-def annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
+def as_annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
     """Yield a workflow command for each cause. It names a line only if that is in the repository at `workspace`."""
     for it in result.causes:
         properties = {"title": it.name}

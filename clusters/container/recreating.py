@@ -29,7 +29,7 @@ def recreate(api: APIClient, container: str, copies: Sequence[Copy], folder: Pat
         **dict.fromkeys(("Hostname", "Domainname", "ExposedPorts")),
     }
     api.remove_container(container, v=True, force=True)
-    api.create_container_from_config(config, container)
+    api.create_container_from_config(config, container)  # type: ignore[no-untyped-call]
     fill(
         api,
         container,

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from crosswind.checkers.cli import OptionError
 from crosswind.harness.cli.hiding import secrets_hidden
-from crosswind.reports.ci import SearchResult, annotations, as_json, as_junit, step_summary
+from crosswind.reports.ci import SearchResult, as_annotations, as_json, as_junit, step_summary
 
 FLAGS = ("junit_xml", "format")
 
@@ -56,7 +56,7 @@ def _tell_github(result: SearchResult, descriptor: int) -> str:
     workspace = Path(os.environ.get("GITHUB_WORKSPACE", ".")).resolve()
     # The secrets are hidden already. Doing that again on the escaped line could take the rest of it.
     with open(descriptor, "w", encoding="utf-8", closefd=False) as log:
-        log.writelines(f"{it}\n" for it in annotations(result, workspace))
+        log.writelines(f"{it}\n" for it in as_annotations(result, workspace))
     summary = os.environ.get("GITHUB_STEP_SUMMARY")
     return _write(Path(summary), step_summary(result).encode(), "ab") if summary else ""
 

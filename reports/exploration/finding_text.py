@@ -79,7 +79,7 @@ def statement_lines(trial: Trial) -> list[str]:
         lines.insert(retry, "(the client sends its request again)")
     if (folded := len(statements_of(trial)) - len(excerpt)) > 0:
         lines.append(f"({count(folded, 'other exchange')} in the report)")
-    notes = {}
+    notes: dict[str, None] = {}
     for it in excerpt:
         if it.place and it.place.code:
             through = f"   ({it.remark})" if it.remark else ""

@@ -12,7 +12,7 @@ import pytest
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.cli import main
-from crosswind.reports.ci import Listed, SearchResult, annotations, as_json, as_junit, step_summary
+from crosswind.reports.ci import Listed, SearchResult, as_annotations, as_json, as_junit, step_summary
 from crosswind.reports.exploration.statement import Frame
 from tests.harness.explore.appfile.test_command import run
 
@@ -30,14 +30,14 @@ RESULT = SearchResult(ODD, Validity.NO, "FAIL", ODD, True, 1, 2.0, "", FINDINGS,
 
 
 def test_each_format_keeps_names_and_hides_secrets():
-    commands = unquote("".join(annotations(RESULT, Path.cwd())))
+    commands = unquote("".join(as_annotations(RESULT, Path.cwd())))
     for text in (as_json(RESULT), as_junit(RESULT).decode(), step_summary(RESULT), commands):
         assert NAME in text and "open-sesame" not in text and "\0" not in text
     assert {*re.findall(r"</?(\w+)", step_summary(RESULT))} == {"h2", "h3", "p", "pre"}
 
 
 def test_an_annotation_is_one_line_with_a_path_in_the_repository():
-    error, warning = annotations(RESULT, Path.cwd().parent)
+    error, warning = as_annotations(RESULT, Path.cwd().parent)
     _, head, message = error.split("::", 2)
     assert head == f"error file={Path.cwd().name}/a%2Cb.py,line=7,title={NAME.replace(':', '%3A')}"
     assert "100%250A" in message and message.endswith("%0Amore")
