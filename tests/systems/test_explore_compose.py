@@ -92,7 +92,7 @@ def test_a_server_that_only_the_code_names_gets_calls_only_with_consent(consents
         )
         flags = [f"--may-reach={address}"] if consents else []
         ended, output = explore(
-            "app.toml", "redeem", "--faults=lose-reply", "--only=COMMIT", *flags, FIXED="True"
+            "app.toml", "redeem", "--faults=lose-reply", "--only=startup", *flags, FIXED="True"
         )
         assert bool(select.select([mine], [], [], 0)[0]) == consents, output
     refused = {*re.findall(rf"(\w+) was refused a connection to {address}", output)}
