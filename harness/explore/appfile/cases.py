@@ -31,8 +31,8 @@ from crosswind.reports.exploration.result import BLIND_SPOTS
 REQUESTS, PAIRS = "requests", "pairs of requests"
 # How many requests with one name and the same statements are explored. A test may send hundreds.
 MOST_EXAMPLES = 4
-# How many pairs of examples are replayed in search of a state in which two requests work.
-_MOST_PAIRS = 3
+# How many of the first and of the last requests of a kind may be partners, and how far a lookup may lie back.
+_ENDS, _LOOK_BACK = 9, 4
 # How many pairs race beside the best partners. Their number grows with the square of the kinds, and these take hours.
 MOST_RACES = 1000
 
@@ -180,14 +180,33 @@ class Chooser:
             self._account.leave_out(PAIRS, "the least likely pairs", reason, size=rest)
         for key in kept:
             case = self._case(*key, is_likely=key in likely, others=itertools.chain(*races[key]))
-            locate = partial(partners.locate, case, races[key], self._examples)
-            yield replace(case, locate=partial(_controlled, locate, races[key][0]))
+            yield from self._starts(case, races[key])
+
+    def _starts(self, race: Case, pairs: list[Pair]) -> Iterator[Case]:
+        """Yield a race from each of its starts. The search for a limit takes many runs, so few pairs get it."""
+        (a, b), finder = pairs[0], partners.Partners(pairs, self._examples)
+        starts = {"": finder.earliest, "from a later state": finder.fullest}
+        if race.is_likely or (a.action.name != b.action.name and a.tables & b.uses and b.tables & a.uses):
+            starts["at the limit"] = finder.at_limit
+        for when, locate in starts.items():
+            case = replace(
+                race, variant=f"{race.variant} {when}".strip(), is_likely=race.is_likely and not when
+            )
+            yield replace(case, locate=partial(_controlled, partial(locate, case), pairs[0]))
 
     def _lookups(self) -> Iterator[Case]:
         """Yield a race of two clients for each get-or-create."""
         seen = set[str]()
-        for it in (it for it in self._examples if it.facts and it.place):
-            read = self._recording.requests[it.place - 1]
+        earlier = {
+            it: self._recording.requests[max(0, it.place - _LOOK_BACK) : it.place]
+            for it in self._examples
+            if it.facts
+        }
+        for it, read in (
+            (it, read)
+            for it, some in earlier.items()
+            for read in itertools.takewhile(lambda it: not work(it.changes), reversed(some))
+        ):
             name = f"{self._routes[read]} then {it.action.name}"
             if name not in seen and lookups.is_lookup(read, it.recorded):
                 seen.add(name)
@@ -231,11 +250,13 @@ def _distinct(kind: list[Example]) -> list[Example]:
 
 def _best_pairs(some: list[Example], others: list[Example]) -> list[Pair]:
     """Return the likeliest pairs of different requests, from the first and the last requests of two kinds."""
-    ends = ([*it[:MOST_EXAMPLES], *it[MOST_EXAMPLES:][-MOST_EXAMPLES:]] for it in (some, others))
+    ends = ([*it[:_ENDS], *it[_ENDS:][-_ENDS:]] for it in (some, others))
     pairs = dict.fromkeys((a, b) if a.place < b.place else (b, a) for a, b in itertools.product(*ends))
     # A copy is a partner only if it did something else, as when it was refused at a limit.
     return heapq.nlargest(
-        _MOST_PAIRS, (it for it in pairs if some is not others or it[0].content != it[1].content), key=rank
+        partners.MOST_PAIRS + 1,
+        (it for it in pairs if some is not others or it[0].content != it[1].content),
+        key=rank,
     )
 
 

@@ -6,6 +6,7 @@ and not if it merely listed what is there.
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 from crosswind.harness.explore.appfile.credentials import Keyring
@@ -17,12 +18,15 @@ from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Effect
 
+# A short number is more often the id of a parent, whose children the client lists.
+_KEY = re.compile(r"[^\W\d]|.{5}")
+
 
 def is_lookup(read: Recorded, write: Recorded) -> bool:
     if work(read.changes) or write.status >= "400":
         return False
     asked, sent = (
-        {value for value in (*it.query.values(), *it.fields.values()) if any(map(str.isalpha, value))}
+        {value for value in (*it.query.values(), *it.fields.values()) if _KEY.search(value)}
         for it in (read.request, write.request)
     )
     keys = {*asked, read.request.parts[-1]} & sent

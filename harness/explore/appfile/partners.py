@@ -10,12 +10,14 @@ from itertools import pairwise
 
 from crosswind.harness.explore.appfile.recorder import Recorded
 from crosswind.harness.explore.appfile.replay import READS
-from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut
+from crosswind.harness.explore.judgement.actions import Action, Case, LeftOut
 from crosswind.harness.explore.judgement.bench import Bench
-from crosswind.harness.explore.judgement.pairs import Shape, probe
+from crosswind.harness.explore.judgement.pairs import MOST_RUNS, Shape, probe
 from crosswind.harness.explore.state import Fact, Snapshot
 from crosswind.reports.account import Effect
 
+# How many pairs of examples are replayed in search of a state in which two requests work.
+MOST_PAIRS = 16
 _WORD = re.compile(r"[\w-]+")
 
 
@@ -82,6 +84,8 @@ def rank(pair: Pair) -> tuple[int, ...]:
         bool(a.rows["update"] & b.rows["delete"]) or is_parent,
         a.action.name == b.action.name,
         bool(a.tables & b.uses) + bool(b.tables & a.uses or not b.recorded.changes),
+        len(a.rows["update"] & b.rows["update"]),
+        len(a.words & b.words),
         a.place - b.place,
     )
 
@@ -95,26 +99,69 @@ def turn(examples: Sequence[Example]) -> tuple[bool, bool]:
     )
 
 
-def locate(race: Case, pairs: Sequence[Pair], examples: Sequence[Example], bench: Bench) -> Case:
-    """Return the race from the state in which two requests do most of their recorded work. Raises LeftOut."""
-    found: list[tuple[int, Case]] = []
-    for a, b in pairs:
-        actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
-        for start, guests in _starts(a, b, examples):
-            runs = [(it, probe(bench, it.action, start)) for it in guests]
-            case = replace(race, actions=actions, start=start)
-            if all(run.works or (run.changes and run.reply.status == it.recorded.status) for it, run in runs):
-                if not (missing := sum(len(it.shape - run.shape) for it, run in runs)):
-                    return case
-                found.append((missing, case))
-            elif start is a.recorded.before and b.shape:
-                # A request that works only after the other one may still see half of its work.
-                run = probe(bench, b.action, probe(bench, a.action, start).end)
-                if run.reply.answer is Answer.SUCCESS and run.shape & b.shape:
-                    found.append((len(a.shape) + len(b.shape), case))
-    if not found:
-        raise LeftOut("the recording has no state in which both work", Effect.NONE)
-    return min(found, key=lambda it: it[0])[1]
+@dataclass(frozen=True, slots=True, repr=False)
+class Partners:
+    """Finds the starts of a race between two kinds. Its methods raise LeftOut.
+
+    pairs: examples of the two, the likeliest first. examples: all of the recording
+    """
+
+    pairs: Sequence[Pair]
+    examples: Sequence[Example]
+
+    def earliest(self, race: Case, bench: Bench) -> Case:
+        """Start where neither request is done, even if the second then does less than it did after the first."""
+        return next(self._working(race, bench))[1]
+
+    def fullest(self, race: Case, bench: Bench) -> Case:
+        """Start where the two do more of their recorded work than in the earliest state."""
+        starts = self._working(race, bench)
+        most_missing = next(starts)[0]
+        for missing, case in starts if most_missing else ():
+            if missing < most_missing:
+                return case
+        raise LeftOut("the two do no more work from a later state", Effect.NONE)
+
+    def at_limit(self, race: Case, bench: Bench) -> Case:
+        """Repeat one request, and start before the run after which either is refused."""
+        case = self.earliest(race, bench)
+        for one, other in (case.actions, case.actions[::-1]):
+            start, run = case.start, probe(bench, one, case.start)
+            for _ in range(MOST_RUNS):
+                again = probe(bench, one, run.end)
+                if not (again.works and probe(bench, other, run.end).works):
+                    if start is not case.start:
+                        return replace(case, start=start)
+                    break
+                start, run = run.end, again
+        raise LeftOut(f"{MOST_RUNS} runs reach no limit", Effect.NONE)
+
+    def _working(self, race: Case, bench: Bench) -> Iterator[tuple[int, Case]]:
+        """Yield the race from states in which both requests work, with the number of changes that they lack."""
+        in_series, has_any = None, False
+        for a, b in self.pairs[:MOST_PAIRS]:
+            actions = (a.action, b.action) if a.action.name == race.actions[0].name else (b.action, a.action)
+            for start, guests in _starts(a, b, self.examples):
+                runs = [(it, probe(bench, it.action, start)) for it in guests]
+                case = replace(race, actions=actions, start=start)
+                if all(
+                    run.works or (run.changes and not it.shape and run.reply.status == it.recorded.status)
+                    for it, run in runs
+                ):
+                    has_any = True
+                    yield sum(len(it.shape - run.shape) for it, run in runs), case
+                elif start is a.recorded.before and b.shape and not in_series:
+                    # A request that works only after the other one may still see half of its work.
+                    run = probe(bench, b.action, probe(bench, a.action, start).end)
+                    in_series = case if run.works and run.shape & b.shape else None
+            if has_any:
+                return
+        if in_series:
+            yield 0, in_series
+        elif len(self.pairs) > MOST_PAIRS:
+            raise LeftOut(f"of their examples, {MOST_PAIRS} pairs were tried, and none works from one state")
+        else:
+            raise LeftOut("the recording has no state in which both work", Effect.NONE)
 
 
 def _starts(a: Example, b: Example, examples: Sequence[Example]) -> Iterator[tuple[Snapshot, list[Example]]]:

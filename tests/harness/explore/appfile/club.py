@@ -34,6 +34,7 @@ def serve(db, method, what, name=""):
         "tags": lambda: add("tags", unless=FIXED and name in names("tags")),
         "borrow": lambda: add("loans", unless=names("leavers")),
         "leave": lambda: add("leavers", unless=names("loans")),
+        "shrink": lambda: add("leavers", unless=len(names("loans")) > 2),
         "profile": edit,
     }[what]()
 

@@ -91,7 +91,7 @@ def test_the_best_partner_shares_a_row_or_deletes_the_parent():
         sent("DELETE /polls/7", Change("polls", "7", {"id": 7}, None)),
         sent("PUT /me/town", Change("users", "1", {"town": "a"}, {"town": "b"})),
     )
-    pairs = [it for it in cases if len({*it.actions}) == 2]
+    pairs = [it for it in cases if len({*it.actions}) == 2 and not it.variant]
     assert len(pairs) == 6
     assert [it.title for it in pairs if it.is_likely] == [
         "PUT /me/name+PUT /me/town",
@@ -114,6 +114,18 @@ def test_a_list_before_a_write_is_no_get_or_create(target, status, text, is_look
         sent(f"GET {target}", status=status, text=text), sent("POST /tags name=red&board=3", ROW)
     )
     assert any(" then " in it.name for it in cases) is is_lookup
+
+
+def test_a_lookup_may_ask_for_a_number_and_lie_before_another_read():
+    cases = cases_of(
+        sent("GET /books?isbn=9780131", text="[]"), sent("GET /form"), sent("POST /books isbn=9780131", ROW)
+    )
+    assert [it.actions[0].name for it in cases if " then " in it.name] == ["GET /books then POST /books"]
+
+
+def test_a_merged_request_is_still_the_partner_of_one_with_its_values():
+    cases = cases_of(*(sent(f"POST /swap a={a}&b={b}", ROW) for a, b in ("78", "71", "72", "73", "87")))
+    assert [it.variant for it in cases if it.is_likely and it.variant] == ["examples 1 and 5"]
 
 
 def test_a_name_has_its_variants_and_a_repeated_trial_has_one_case(monkeypatch):

@@ -24,6 +24,7 @@ RACES = {
     "lost update": f"'POST /profile/*+POST /profile/*, examples 1 and 2' {posts('profile/1 profile/2')}",
     "second user": f"'POST /chair/*+POST /chair/*, examples 1 and 2' {posts('login/1 chair/1 login/2 chair/2')}",
     "write skew": f"'POST /leave+POST /borrow' {posts('borrow leave')}",
+    "limit of a pair": f"'POST /borrow+POST /shrink, at the limit' {posts('borrow shrink')}",
     "limit of two": "sit+sit",
     "limit of five": posts("seats/5"),
     "get or create": posts("tags/1", "curl -s $URL/tags/1; "),
