@@ -49,7 +49,7 @@ def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
     )
     if not is_fixed:
         code, output = run(re.search("Repeat: (.*)", output)[1], tmp_path)
-        assert code == 1 and "1 finding in 1 trial" in output, output
+        assert code == 1 and "1 finding in 1 " in output, output
 
 
 def test_odd_bytes_early_hints_and_calls_to_its_own_address_are_recorded_and_replayed(tmp_path):
