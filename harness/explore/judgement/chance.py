@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from crosswind.harness.explore.judgement.bench import IDLE_S
 from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.reports.exploration.finding import Part
@@ -44,8 +45,10 @@ def beside_controls(
             return again
         if len(hits) >= (needed if len(hits) == repeats else _RARE_HITS):
             break
+        # Controls last as long as the trial until a timer has had its chance.
+        linger_s = first.trial.seconds if repeats * first.trial.seconds < IDLE_S else 0.0
         # Two controls in a row break the step with what happens in every second run.
-        if any(expected.learn_again(first.trial.seconds) for _ in range(2 if repeats == 2 else 1)):
+        if any(expected.learn_again(linger_s) for _ in range(2 if repeats == 2 else 1)):
             return None
     else:
         first.trial.outcome = Outcome.FLAKY
