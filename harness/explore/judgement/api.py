@@ -178,6 +178,8 @@ def _end(shared: Shared, sources: Sequence[CaseSource], folder: Path | None) -> 
                 rig.cluster.look_for_strangers(closely=False)
         shared.note_side_effects("a trial")
         note_strangers(rig, result, _REMEDY)
+        shared.progress.case = "after the search"
+        shared.progress.show("looking for the lines of the findings")
         locate(trials, rig.running, lambda it: runners[it.case], folder=folder, of_test=not folder)
     finally:
         rig.cluster.end()

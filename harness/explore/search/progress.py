@@ -64,6 +64,10 @@ class Progress:
             what = f"repeating {what}"
         if not (is_repetition and self.limits.grace_s):
             self.limits.check(self._result)
+        self.show(what)
+
+    def show(self, what: str) -> None:
+        """Show the work under way, whatever the limits are."""
         self._doing = f"{self.case}: {what}" if self.case else what
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
         status = f"{counts if self.total else ''}{visible(self._doing)}"
