@@ -56,6 +56,7 @@ _SESSION = _SPELLING | {
     "default_transaction_isolation": "read committed",
     "synchronous_commit": "local",
     "jit": "off",
+    "plan_cache_mode": "force_generic_plan",
     "synchronize_seqscans": "off",
     "statement_timeout": "0",
     "deadlock_timeout": "100ms",  # autovacuum then gives way to us, and we to the application
@@ -76,7 +77,8 @@ _INSTALL = f"""
         at timestamptz default clock_timestamp()) with (autovacuum_enabled = off);
     alter table {_LOG} replica identity full; -- or a publication of all tables forbids DELETE
     create table {_SNAPSHOT} (name text collate "C", spelled text collate "C", copies int, position bigint);
-    create function {_POSITION}(text, anyelement) returns bigint immutable {_FUNCTION} as $$ begin
+    create function {_POSITION}(text, anyelement) returns bigint immutable language plpgsql security definer
+    set search_path from current as $$ begin
         return (select min(position) from {_SNAPSHOT} where name = $1 and hashtextextended(spelled, 0)
             = (select hashtextextended($2::text collate "C", 0)));
     end $$;
