@@ -5,7 +5,15 @@ from __future__ import annotations
 import math
 
 from crosswind.checkers.words import count
-from crosswind.reports.exploration.result import AT_FAILURE, CASES, FAULTS, ORDERS, PAIRS, Exploration
+from crosswind.reports.exploration.result import (
+    AT_FAILURE,
+    CASES,
+    FAULTS,
+    ORDERS,
+    PAIRS,
+    TRIAL_VARIABLE,
+    Exploration,
+)
 
 
 def extent(result: Exploration) -> str:
@@ -27,6 +35,8 @@ def times(result: Exploration) -> str:
 
 
 def _first_round(result: Exploration) -> str:
+    if result.is_replay:
+        return f"{TRIAL_VARIABLE} is set"
     if result.first_round_done:
         return "first round done"
     if not (seconds := result.first_round_s) or result.stopped == AT_FAILURE:

@@ -266,7 +266,7 @@ class Exploration:
     # In how many orders that passed the actors overlapped, and the one that is most like the failure.
     overlapped: int = 0
     beside: Trial | None = field(default=None, repr=False)
-    # Whether CROSSWIND_TRIAL named one order.
+    # Whether CROSSWIND_TRIAL named one order, or one trial of a judgement.
     is_replay: bool = False
     # Why the search has ended early, if it has. After a limit it counts as finished, and after Ctrl-C it does not.
     stopped: str = ""

@@ -134,7 +134,7 @@ def search_cases(
     result = Judgement(
         roles, hide(title), False, "", options.seed, bool(options.allow_gaps) and not allowed_links,
         warnings=misspelled(described), allowed_links=allowed_links, decrypted=decrypted, is_recorded=callable(cases),
-        shard=options.shard, requires_first_round=options.require_first_round and not trial,
+        shard=options.shard, requires_first_round=options.require_first_round and not trial, is_replay=bool(trial),
     )  # fmt: skip
     open_baseline(result, rules)
     # One trial belongs to one kind of case, and so does a list of faults that is only "race".
