@@ -278,12 +278,22 @@ class Orders:
 def _likeliest(branches: Sequence[Order], choices: Sequence[Choice]) -> set[int]:
     """Return the numbers of those branches of a serial order that belong to the first round.
 
-    They let another actor start, or switch between a read and a write. If there is no such write, the best other
-    switch takes its place, so that the actors overlap.
+    They let another actor start, or switch between a read and a write, or between two locks. If there is no such step,
+    the best other switch takes its place, so that the actors overlap.
     """
-    windows, switching = {*_writes_after_reads(choices)}, [it for it in branches if it.switches]
+    windows = {*_writes_after_reads(choices), *_second_locks(choices)}
+    switching = [it for it in branches if it.switches]
     chosen = [it for it in switching if it.at in windows] or sorted(switching)[:1]
     return {it.number for it in (*chosen, *(it for it in branches if not it.at))}
+
+
+def _second_locks(choices: Sequence[Choice]) -> list[int]:
+    """Return the second write of the first transaction, if another function may take the same locks in reverse."""
+    commit = next((at for at, it in enumerate(choices) if it.label.startswith("COMMIT of")), None)
+    if commit is None or choices[0].alike:
+        return []
+    locks = {it for it in _accesses(choices[commit]) if it[2]}
+    return [at for at in range(commit) if not locks.isdisjoint(_accesses(choices[at]))][1:2]
 
 
 def _writes_after_reads(choices: Sequence[Choice]) -> Iterator[int]:

@@ -79,6 +79,27 @@ def test_a_crash_comes_late_if_the_start_is_slow():
     assert costs.delay(crash) == 0
 
 
+def first_round(programs, alike):
+    orders, tried = Orders(1, Account(), by_rounds=True), []
+    while orders.likely:
+        order, gate, trace = orders.take(), Simulated(programs), Trace()
+        stage = Stage(gate.advance, gate.start, lambda _: False, alike, {}, [], str)
+        Schedule(stage, deque(parse_order(order.beginning)), trace).run()
+        orders.tried(order, trace.choices)
+        tried.append(order.beginning)
+    return orders, tried
+
+
+def test_the_first_round_switches_between_two_locks_unless_both_take_them_in_one_order():
+    class Commit(str):
+        def __str__(self):
+            return "COMMIT of"
+
+    transfer = [("account", True), ("account", True), (Commit("account"), True)]
+    assert "A:1 B:1" in first_round([transfer, transfer], [0, 1])[1]
+    assert "A:1 B:1" not in first_round([transfer, transfer], [0, 0])[1]
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed):
     draw = Random(seed)
@@ -92,13 +113,7 @@ def test_the_first_round_of_a_race_switches_between_the_read_and_the_write(seed)
         ("mail", True),
         ("COMMIT", True),
     ]
-    orders, tried = Orders(1, Account(), by_rounds=True), []
-    while orders.likely:
-        order, gate, trace = orders.take(), Simulated([program, program]), Trace()
-        stage = Stage(gate.advance, gate.start, lambda _: False, [0, 0], {}, [], str)
-        Schedule(stage, deque(parse_order(order.beginning)), trace).run()
-        orders.tried(order, trace.choices)
-        tried.append(order.beginning)
+    orders, tried = first_round([program, program], [0, 0])
     assert (
         tried == ["", *(f"A:{it} B:1" for it in (len(program) - 3, len(program) - 1, len(before)))]
         and orders.bound == 0
