@@ -185,7 +185,7 @@ def test_a_search_that_ends_early_says_how_far_it_got(trials, is_required, code,
     first_round = ["paint+paint"] * 2 + ["label+label"] * 2 + ["paint", "label"]
     assert [it.case for it in result.trials] == first_round[:trials] and result.exit_code == code
     output = capsys.readouterr().out
-    assert "PASS" not in output and f"{trials} of " in output.splitlines()[-1]
+    assert "PASS" not in output + result.report.read_text() and f"{trials} of " in output.splitlines()[-1]
     assert ending in output.splitlines()[-1] and ending in result.report.read_text()
 
 
