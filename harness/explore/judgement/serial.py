@@ -120,7 +120,7 @@ class Race:
     def _admits_failure(self, place: int) -> bool:
         return words.admits_failure(self._replies[place], self._usual[place])
 
-    def _of_replies(self, state: State, end: _End) -> Finding | None:
+    def _of_replies(self, state: State, end: _End) -> Finding:
         """Judge replies that do not fit the outcome which is nearest to the state."""
         expected, rows, paths, kind = self._expected, [], set[str](), "different"
         guess = "only the replies differ, and they may show the state of a moment later"
@@ -146,9 +146,6 @@ class Race:
         ]
         if kind == "both-won" and self._name_one_row(state):
             guess = "both replies name the one new row"
-            if self._names[0] == self._names[1]:
-                self.excused.append(f"{expected.case.name}: both can succeed, and {guess}")
-                return None
         elif kind == "both-won" and words.only_delete(requests, [*expected.comparison.view(state)]):
             guess = "both seem to delete, and the row is gone either way"
         tables = ", ".join(f"`{it}`" for it in expected.changes[:3])

@@ -352,7 +352,7 @@ def test_two_successes_may_name_the_one_new_row():
 
     bench.run = run
     expected = Expected(bench, Case((Action("tag", print),) * 2), {})
-    assert not Race(bench, expected, [ok('{"id": 7}')] * 2).judge()
+    assert "the one new row" in Race(bench, expected, [ok('{"id": 7}')] * 2).judge().guess
     assert not Race(bench, expected, [ok('{"id": 7}'), ok('{"id": 8}')]).judge().guess
 
 
