@@ -135,7 +135,8 @@ def till(shop):
 
 
 @pytest.mark.usefixtures("till")
-@pytest.mark.parametrize("fixed", ["", pytest.param("yes", marks=pytest.mark.long)])
+@pytest.mark.long
+@pytest.mark.parametrize("fixed", ["", "yes"])
 def test_a_stub_for_an_https_host_shows_a_double_charge(fixed, explore):
     code, output = explore("app.toml", "pay", "--faults=lose-reply,crash", "--only=charges", FIXED=fixed)
     assert (code, "acknowledged:pay:pay-test:calls:doubled" in output) == (int(not fixed), not fixed), output

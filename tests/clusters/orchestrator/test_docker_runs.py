@@ -66,6 +66,7 @@ def assert_proven(project: Project, nemesis: str, *checkers: str) -> dict[str, d
     return verdicts
 
 
+@pytest.mark.long
 def test_a_stopped_leader_is_replaced_and_stopped_workers_are_seen_to_go_and_come_back(
     project: Project,
 ) -> None:

@@ -22,7 +22,7 @@ BUGS = {
     "races/stock.toml": ("sell+sell", "serial:sell+sell:stock"),
     "races/job.toml": ("sign_up+sign_up", "serial:sign_up+sign_up:mails"),
 }
-FILES = [pytest.param(it, marks=[pytest.mark.long] if "tags" in it or "shop" in it else []) for it in BUGS]
+FILES = [pytest.param(it, marks=[pytest.mark.long] if re.search("tags|shop|job", it) else []) for it in BUGS]
 
 
 def explore(file, arguments, directory, **env):

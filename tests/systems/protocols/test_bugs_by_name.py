@@ -56,6 +56,7 @@ class Ledger:
     roles = {"db": Database()}
 
 
+@pytest.mark.long
 def test_a_retry_after_a_lost_commit_charges_twice_on_mysql():
     installed(Ledger.roles["db"], "mysql")
     faults = "lose-request,lose-reply,error-reply"
