@@ -23,7 +23,7 @@ from typing import Any
 
 RECIPES = Path(__file__).with_name("applications")
 FIRST_RACE_S, MORE_TRIALS = 20.0, 2.0
-# The findings that concurrent requests also show without Crosswind. Of other applications, any race counts.
+# The known races, model-labelled. Of other applications, any race counts.
 TRUE_RACES = {
     "wordpress": r"two concurrent runs of POST .*`\S*wp_(users|comments|posts)`",
     "petclinic": r"two concurrent runs of POST /owners/\*/pets/new.*`pets`",
