@@ -35,7 +35,7 @@ _OF_INSTALLERS = re.compile(
 
 @dataclass(frozen=True)
 class Policy:
-    """What one program and its descendants may reach, besides the sockets of the exploration's own processes.
+    """Lists the servers that a program and its descendants may reach, besides the exploration's own sockets.
 
     name:        what messages call the program
     leads:       {a port of this machine, or the file name of a Unix socket: the "ip:port" that it leads to}

@@ -36,7 +36,7 @@ class Version(NamedTuple):
 
 
 class Place(NamedTuple):
-    """Where a tree is.
+    """Locates a tree of files.
 
     upper:  the folder that holds all files that may have changed
     lowers: the folders that hold the others. They are never written

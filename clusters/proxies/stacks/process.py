@@ -1,4 +1,4 @@
-"""What Linux tells about a running process. Methods raise OSError if it has ended, or may not be read."""
+"""Reads the state of a running process from Linux. Methods raise OSError if it has ended, or may not be read."""
 
 from __future__ import annotations
 

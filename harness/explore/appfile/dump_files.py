@@ -56,7 +56,7 @@ def database_of(path: Path) -> str:
 
 @dataclass
 class Script:
-    """What a dump's SQL has shown so far. notes: how the loaded database differs from the dumped one"""
+    """Tracks a dump's SQL while it is read. notes: how the loaded database differs from the dumped one"""
 
     databases: list[str] = field(default_factory=list)
     is_connected: bool = False  # whether it has entered its first database

@@ -31,7 +31,7 @@ from crosswind.reports.exploration.result import FAULTS, PAIRS, Exploration, Mes
 
 @dataclass(frozen=True, slots=True)
 class Exchanges:
-    """What the runs without faults have shown.
+    """Holds the exchanges of the runs without faults, and the faults planned at them.
 
     points: the faults to try. usual: the messages of each run
     timers: the names that belong to no run, each with whether it does no work, as an idle poll or a health check

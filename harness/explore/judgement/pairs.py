@@ -36,7 +36,7 @@ def shape_of(changes: State, rules: Rules) -> Shape:
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """What one run of an action did, and the state that it left."""
+    """Holds the reply and the changes of one run of an action, and the state that it left."""
 
     reply: Reply
     changes: State

@@ -50,7 +50,7 @@ _USUAL_TRIALS, _LEARNING_TRIALS = 4, 2
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """What all cases of a search have in common. command: returns the shell line that explores one case again"""
+    """Holds the objects that all cases share. command: returns the shell line that explores one case again"""
 
     rig: Rig
     result: Judgement

@@ -1,4 +1,4 @@
-"""Where an application's files are: in the private view of an app.toml, or in containers and their volumes."""
+"""Finds an application's files: in the private view of an app.toml, or in containers and their volumes."""
 
 from __future__ import annotations
 
