@@ -68,7 +68,6 @@ class Case:
 
     start:    the snapshot of the stores that each trial starts from. None: the state after `prepare`
     sessions: the tables that are known to hold sessions, regardless of their names
-    if_shared: run the race only if earlier cases have shown that both actions change the same table
     is_named: whether the user selected this case from a recording
     is_likely: whether the first round of the search includes the case
     locate:   a function that replays actions to find the state from which the case starts. It gets the `Bench` when
@@ -79,7 +78,6 @@ class Case:
     actions: tuple[Action, ...]
     start: Any = None
     sessions: frozenset[str] = frozenset()
-    if_shared: bool = False
     is_named: bool = False
     is_likely: bool = True
     locate: Callable[[Any], Case] | None = None
