@@ -65,6 +65,15 @@ def _prepare(name: str, bug: str) -> tuple[Path, dict[str, str]]:
 def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
     """Return whether a hunt ended as it should, and its row. Every hunt gets the same flags."""
     folder, env = _prepare(f"{bug}-s{seed}", bug)
+    flags = [SYSTEM, "--include=wipe", f"--time-limit={limit_s:g}", f"--seed={seed}"]
+    as_expected, row = first_failure(flags, env, folder, has_bug=bug != CORRECT)
+    return as_expected, [bug, seed, *row]
+
+
+def first_failure(
+    flags: list[str], env: dict[str, str], folder: Path, *, has_bug: bool
+) -> tuple[bool, list[object]]:
+    """Hunt until a run fails. Return whether the hunt ended as it should, and its figures."""
 
     def outcomes() -> list[Outcome]:
         with contextlib.suppress(RecordError):
@@ -74,7 +83,6 @@ def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
     def first_failed() -> Outcome | None:
         return next((it for it in outcomes() if it.ending == "no"), None)
 
-    flags = [SYSTEM, "--include=wipe", f"--time-limit={limit_s:g}", f"--seed={seed}"]
     code, busy = hunt_until(flags, env, folder, lambda: first_failed() is not None)
     failed, runs = first_failed(), outcomes()
     if failed and failed.failure:
@@ -82,8 +90,8 @@ def hunt(bug: str, seed: int, limit_s: float) -> tuple[bool, list[object]]:
     else:
         result = "nothing" if code == 0 else f"nothing, exit code {code}"
     seconds = max((it.at_s for it in runs), default=0)
-    row = [bug, seed, result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{busy:.1f}"]
-    return (code == 0 if bug == CORRECT else failed is not None), row
+    row = [result, f"{seconds:.0f} s", sum(it.faults for it in runs), f"{busy:.1f}"]
+    return (failed is not None if has_bug else code == 0), row
 
 
 def directed(bug: str, seed: int) -> tuple[bool, list[object]]:
