@@ -30,6 +30,7 @@ class RunFacts(TypedDict, total=False):
     roles: dict[str, str]
     equal_nodes: bool
     has_leaders: bool
+    has_replicas: bool
     failover_s: float | None
     delivery: str | None
     competing_consumers: bool
@@ -44,6 +45,7 @@ class RunFacts(TypedDict, total=False):
     silences: list[_Json]  # the spans of nemesis.in_force.InForce
     crash_points: list[_Json]
     back_to_back: _Json
+    background: dict[str, _Json]  # {maintenance action: its counts}
     errors: list[str]
     left_out: list[int]
     still_harmed: list[str]

@@ -43,6 +43,7 @@ def run(
     ssh: str | Sequence[str] | None = None,
     fail_fast: bool = False,
     back_to_back: bool = False,
+    background_maintenance: bool = False,
     stretch: float = 1.0,
     may_skip: bool = False,
     client_processes: int = 0,
@@ -82,6 +83,7 @@ def run(
     fail_fast:    end the run at the first violation that is found while it goes on
     back_to_back: inject one fault at a time, each as soon as the system serves again
     may_skip:     with that, a kind of fault without a turn or without proof only causes a warning
+    background_maintenance: run the system's maintenance actions again and again, beside the faults
     stretch:      make faults, and the gaps between them, so many times as long
     client_processes: run the clients in so many other processes; 0: in this one
     cluster:      where the orchestrator runs: "local", "docker" or "simulator"

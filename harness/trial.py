@@ -19,6 +19,7 @@ from crosswind.harness.clients.load import Load
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import Clock, now_s
 from crosswind.harness.injection.back_to_back import BackToBack
+from crosswind.harness.injection.background import Background
 from crosswind.harness.injection.injector import Injector
 from crosswind.harness.planning.plan import Plan, Planner
 from crosswind.harness.protocols import Clients, Cluster
@@ -283,7 +284,7 @@ class Trial:
         await phases.begin()
         self.enter("load")
         try:
-            await self._load_and_faults(load, harm)
+            await self._load_and_faults(cluster, load, harm)
         finally:
             self.enter("heal")
             if not self.abandoned:
@@ -316,11 +317,15 @@ class Trial:
             tried=self.plan.tried,
         )
 
-    async def _load_and_faults(self, load: Load, harm: Injector) -> None:
+    async def _load_and_faults(self, cluster: Cluster, load: Load, harm: Injector) -> None:
         stop = asyncio.Event()
         async with asyncio.TaskGroup() as group:
             group.create_task(load.run(stop, measure=not self.clock.virtual))
             faults = group.create_task(harm.run())
+            if self.plan.background_maintenance:
+                background = Background(self.plan, cluster, self.recorder, harm)
+                self.facts["background"] = background.facts
+                group.create_task(background.run(stop))
             until_s = now_s() + self.plan.length_s
             async with self._until_stopped(faults):
                 await asyncio.sleep(self.plan.length_s)

@@ -57,7 +57,7 @@ class Turns:
         self._longest_s = LONGEST_S * pace
         self._rng = Random(f"{seed}/turns")
         self._faults = {word: _faults(word, seed, draw, word == fail_over) for word in kinds_in(words)}
-        self._were_set_back: set[Pair] = set()
+        self._were_set_back: list[Pair] = []
 
     def rounds(self) -> Iterator[list[str]]:
         """Yield the list of fault kinds for each round, forever. Every round after the first is shuffled."""
@@ -77,11 +77,14 @@ class Turns:
         inject, heal = next(self._faults[word])
         return Turn(inject, min(heal.at_s - inject.at_s, self._longest_s) if long else 0.0)
 
-    def next_pair(self, pair: Pair, faults: Sequence[Nemesis], *, long: Sequence[bool]) -> list[Turn]:
+    def next_pair(
+        self, pair: Pair, faults: Sequence[Nemesis], *, long: Sequence[bool], nodes: int = 1
+    ) -> list[Turn]:
         """Return the next two faults for a pair.
 
         faults: the nemesis of each of the two faults
         long:   for each of the two faults, whether it lasts for its full planned time
+        nodes:  how many nodes the pair visits in a row
         """
         halves = []
         for at, word in enumerate(pair[:2]):
@@ -92,8 +95,8 @@ class Turns:
         first = halves[0].inject
         # Few drawn jumps go back, and fewer by the right time. So a restart or a cut meets such a jump first.
         is_away = pair.on == SAME and takes_away(declared(faults[1]))
-        if is_away and first.target.startswith(JUMP) and pair not in self._were_set_back:
-            self._were_set_back.add(pair)
+        if is_away and first.target.startswith(JUMP) and self._were_set_back.count(pair) < nodes:
+            self._were_set_back.append(pair)
             options = {**first.options, "jump_ms": -self._rng.randint(*BACK_MS)}
             back = replace(first, target=f"{JUMP}leader", options=options)  # the leader holds the leases
             halves[0] = replace(halves[0], inject=back, earliest_s=PAST_S)

@@ -52,6 +52,7 @@ class Description:
     harmless: str | Collection[str] = ()
     requires: Mapping[str, str] = field(default_factory=dict)
     failover_s: object = None
+    has_replicas: object = True
     start_s: object = None
     timeout_s: object = None
     catch_up_s: object = None

@@ -240,6 +240,8 @@ class System:
     """`{a program, a Python package or a file (with a slash): the command that installs it}`."""
     failover_s: float | None
     """How long the system takes to notice a failure and go on. Faults last long enough for that. Default: 0.6."""
+    has_replicas: bool
+    """False if each piece of data is on one node only. Then no progress is expected while a node is away."""
     start_s: float | None
     """The time limit of a node's start, of `prepare` and of `recover`. Default: 60."""
     timeout_s: float | None

@@ -24,7 +24,13 @@ from typing import TYPE_CHECKING
 
 from crosswind.checkers.history import FaultWindow, History
 from crosswind.checkers.runs.calm import still_harmed
-from crosswind.checkers.runs.maintained import broken_actions, untested_actions
+from crosswind.checkers.runs.maintained import (
+    background_actions,
+    broken_actions,
+    broken_in_background,
+    untested_actions,
+    untested_in_background,
+)
 from crosswind.checkers.runs.pairs import proven_pairs, unproven_pairs
 from crosswind.checkers.runs.refuted import refuted, unconfirmed
 from crosswind.checkers.runs.under_faults import exposed
@@ -67,12 +73,16 @@ def coverage(history: History) -> Verdict:
         if slow and reasons:
             reasons[0] += f"; {slow}"
     no_effect = [*_no_effect(history, faults), *unproven_pairs(history)]
+    if actions := background_actions(history):
+        under += f", and {count(actions, 'maintenance action')} in the background"
+    else:
+        no_effect += untested_in_background(history)
     may_skip = proven and history.facts.get("back_to_back", {}).get("may_skip")
     return conclude(
         NAME,
         f"{ok.total()} of {invoked.total()} operations succeeded, {under}",
         unknown=[_unhealed(fault) for fault in faults if fault.healed_ns is None]
-        + broken_actions(faults)
+        + (broken_actions(faults) or broken_in_background(history))
         + still_harmed(history)
         + unread,
         vacuous=[
@@ -85,6 +95,7 @@ def coverage(history: History) -> Verdict:
         warnings=[
             *(no_effect if may_skip else []),
             *untested_actions(faults),
+            *(untested_in_background(history) if actions else []),
             *unconfirmed(history, faults),
             *unfinished_upgrades(history, faults),
             *failing_while_mixed(history, faults, calls),

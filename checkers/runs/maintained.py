@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from crosswind.checkers.history import FaultWindow
+from crosswind.checkers.history import FaultWindow, History
 
 MAINTENANCE = "maintenance"
 
@@ -24,3 +24,20 @@ def untested_actions(faults: Sequence[FaultWindow]) -> list[str]:
         for action, fault in dict(tries).items()
         if action and action not in succeeded and "bug" not in fault.evidence
     ]
+
+
+def background_actions(history: History) -> int:
+    """Count the actions that succeeded in the background of a run."""
+    return sum(it["succeeded"] for it in history.facts.get("background", {}).values())
+
+
+def untested_in_background(history: History) -> list[str]:
+    return [
+        f"the action {action} never succeeded in the background; last: {it['last']}"
+        for action, it in history.facts.get("background", {}).items()
+        if not it["succeeded"]
+    ]
+
+
+def broken_in_background(history: History) -> list[str]:
+    return [it["bug"] for it in history.facts.get("background", {}).values() if "bug" in it]

@@ -208,18 +208,23 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
         if fault.heal_ns is None or fault.heal_ns - fault.injected_ns >= least_ns
     ]
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
+        remedy = "if a failover takes longer, raise failover_s"
+        if not has_leaders(history):
+            remedy += "; if the data has no replicas, set has_replicas = False"
         yield (
             f"no operation succeeded during {count(len(windows), 'fault')} of {_lengths(windows)} that left"
-            f" most nodes alone; {slow_connects(history) or 'if a failover takes longer, raise failover_s'}"
+            f" most nodes alone; {slow_connects(history) or remedy}"
         )
 
 
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
     """Return the faults that affected fewer than half of the nodes in each role.
 
-    Nodes hit by concurrent faults count as affected too.
+    Nodes hit by concurrent faults count as affected too. Without replicas, each node is needed, so there are none.
     """
     facts = history.facts
+    if not facts.get("has_replicas", True):
+        return []
     roles = {} if facts.get("equal_nodes", True) else facts["roles"]
     sizes = Counter(map(roles.get, facts.get("nodes") or ()))
     return [

@@ -157,6 +157,8 @@ def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everyth
     since_ns, until_ns = refusal.cas.invoke.time_ns, refusal.done.time_ns
     if refusal.may_be_locked or everything.count_in_flight(since_ns, until_ns) > 1:
         return False
+    if history.facts.get("background"):  # a maintenance action may have run at any time
+        return False
     ends = [it.healed_ns or math.inf for it in history.faults() if it.inject_ns <= until_ns]
     if not ends:
         return True

@@ -55,7 +55,7 @@ from crosswind.harness.watch import Watch
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import AT_CLIENTS, Nemesis, Step
-from crosswind.nemesis.operator.maintenance import Maintenance
+from crosswind.nemesis.operator.maintenance import Maintenance, in_background
 from crosswind.nemesis.operator.upgrade import Upgrade
 from crosswind.nemesis.schedule import lacking
 from crosswind.nemesis.targets import aimed_at
@@ -121,6 +121,9 @@ class Subject(System[Described]):
         if not isinstance(most := self.description.max_value_bytes, int):
             raise PlanError(f"--system={word}: Client.max_value_bytes is {most!r}; expected a whole number")
         self.max_value_bytes = most
+        if isinstance(replicas := self.description.has_replicas, str):
+            raise PlanError(f"--system={word}: has_replicas is {replicas!r}; expected True or False")
+        self.has_replicas = bool(replicas)
         self.has_sql = self.description.has_sql
         if self.has_sql and (mistake := mistake_in(self.description.Client)):
             raise PlanError(f"--system={word}: {mistake}")
@@ -142,6 +145,11 @@ class Subject(System[Described]):
     def nemeses(self) -> list[str]:
         """Return the built-in faults that can be injected into this system."""
         return self._nemeses_on(HOSTS if wanted(self.description, None) in (HOSTS, AUTO) else None)
+
+    @property
+    def background_actions(self) -> list[str]:
+        with self._refusing():
+            return in_background(actions_of(self.description)) if self.description.has_actions else []
 
     def _nemeses_on(self, network: str | None) -> list[str]:
         return supported(backend_of(self.description, network), self.description)
@@ -368,6 +376,7 @@ class Subject(System[Described]):
             "equal_nodes": cluster.layout.equal,
             "failover_s": self.options.failover_s,
             "has_leaders": cluster.has_leader,
+            "has_replicas": self.has_replicas,
             "delivery": cluster.options.delivery,
             "competing_consumers": cluster.options.competing_consumers,
             "consistency": cluster.options.consistency,

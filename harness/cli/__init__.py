@@ -51,7 +51,8 @@ COMMANDS = (
         "hunt",
         "search a system for bugs, with all workloads and faults",
         "Run a system with ever other workloads, faults, node counts and rates until a run fails. Exit codes:"
-        " 0 nothing found, 1 findings, 2 most runs were unknown, 3 no run passed under faults.",
+        " 0 nothing found, 1 findings, 2 most runs were unknown or something was not tried,"
+        " 3 no run passed under faults, 64 bad input or the system never served.",
         "crosswind.harness.cli.hunt",
     ),
     Command(

@@ -23,10 +23,12 @@ from crosswind.harness.hunt.pair_choice import PairChooser
 from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space, fitted, has_keys
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
+from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
+    BACKGROUND,
     HOT_KEY,
     LARGE_VALUES,
     LONG_FAULTS,
@@ -45,7 +47,7 @@ CRASH_POINT = "crash-point"
 # A list shows every lost, stale, repeated or reordered write; a counter or an id shows few of them.
 WORKLOADS = {
     "append": 8.0,
-    **dict.fromkeys(("register", "watch", "set"), 4.5),
+    **dict.fromkeys(("register", "watch", "set", "phantom"), 4.5),
     **dict.fromkeys(("counter", "bank", "lock", "unique-ids"), 1.5),
 }
 # The weights of our other workloads, and of those that the user defines or includes.
@@ -94,6 +96,8 @@ OUTAGE_SHARE = 0.8
 LARGEST_SHARE = 1 / 9
 # The share of the runs that get each of a hot key, large values and a quiet time; and one in so many has many keys.
 SHAPE_SHARE, MANY_KEYS_EVERY = 0.15, 12
+# The share of the runs of single faults that have maintenance in the background. All runs of pairs have it.
+BACKGROUND_SHARE = 0.5
 # Many keys are dear. They wait until each fault has had a turn, or until only so much time is left.
 KEYS_LAST_S = 65.0
 # So many keys reach one given slot of a thousand in 98% of the runs.
@@ -232,7 +236,23 @@ class Chooser:
             )
         if mix.time_limit_s > most_s:
             return None
-        return replace(self._shaped(rng, mix, most_s), seed=rng.randrange(1, 1_000_000))
+        mix = replace(self._shaped(rng, mix, most_s), seed=rng.randrange(1, 1_000_000))
+        return replace(mix, background_maintenance=self._has_background(rng, mix))
+
+    def _has_background(self, rng: Random, mix: Mix) -> bool:
+        """Decide whether maintenance runs beside the faults of a run.
+
+        Some runs go without, since frequent checkpoints hide the bugs of logs. So do all once it may cause a finding.
+        """
+        if not self._space.has_background or mix.nemeses in (CALM, (Maintenance.name,)):
+            return False
+        suspects = self._known.union(*(name.faults for name, _, _ in self._failed))
+        if Maintenance.name in suspects or any(self._spoiled[it] > 1 for it in mix.workloads):
+            return False
+        if mix.turns:
+            return True
+        is_first = not self._runs[_sort(mix), mix.nodes]
+        return not is_first and (self._is_due(BACKGROUND) or rng.random() < BACKGROUND_SHARE)
 
     def _calm(self, rng: Random, nodes: int) -> Mix:
         return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
@@ -245,6 +265,8 @@ class Chooser:
         """
         fault = next((it for it in (Kill.name, Stop.name) if (it, 1) in possible), None)
         if fault is None or self._led[fault, 1] or self._harms[fault] in self._masking or most_s < SHORTEST_S:
+            return None
+        if not self._space.system.has_replicas:
             return None
         has_begun = any(it in self._tried for it in self._space.faults if it != NO_FAULT)
         if not has_begun or self._owes_faults or self._pair_chooser.has_asked_due:
@@ -466,7 +488,8 @@ class Chooser:
         Injections in runs that mix many faults count much less, since they test the fault only briefly.
         """
         at_points = _family(fault) == CRASH_POINT
-        factor = 1 if nodes > 1 else ONE_NODE_AT_POINTS if at_points else ONE_NODE
+        hides_losses = at_points and self._space.system.has_replicas
+        factor = 1 if nodes > 1 else ONE_NODE_AT_POINTS if hides_losses else ONE_NODE
         kin = sum(runs for (it, _), runs in self._led.items() if _family(it) == _family(fault))
         tries = (1 - KIN) * self._led[fault, nodes] + KIN * kin
         return factor * self._fault_weight(fault, nodes) / (1 + tries)
@@ -482,7 +505,8 @@ class Chooser:
         is_first = any(self._is_due(it) for it in mix.nemeses if it != NO_FAULT)
         if takes_keys and self._keys_are_due(most_s) and not is_first:
             length_s = min(max(mix.time_limit_s, USUAL_S), round(most_s / 3, 1), 1.5 * USUAL_S)
-            return replace(mix, workload=_best(rng, keyed), keys=KEYS, time_limit_s=length_s)
+            workload = self._with_transactions([_best(rng, keyed)], mix.nemeses, mix.nodes)
+            return replace(mix, workload=workload, keys=KEYS, time_limit_s=length_s)
         quiet_s = QUIET_S * (rng.choice((1, 2, 6)) if self._uses[QUIET_TIME] > 1 else 1)
         quiet_s = min(quiet_s, max(QUIET_S, round(self._share_s)))
         fits_quiet = mix.time_limit_s + quiet_s <= most_s and self._uses.total() > 0 and not self._owes_faults
@@ -499,7 +523,13 @@ class Chooser:
         useful = [
             it for it in fitting if it != HOT_KEY or any(_family(it) != CRASH_POINT for it in mix.nemeses)
         ]
+        on_hot_key = self._with_transactions(mix.workloads, mix.nemeses, mix.nodes, has_hot_key=True)
+        transactional = [it for it in on_hot_key.split("+") if it in self._space.transactional]
+        if mix.nemeses != CALM and transactional and all(map(has_keys, transactional)):
+            useful = [it for it in useful if it != HOT_KEY]  # no transaction would have several keys
         kept = [*filter(self._is_due, useful)][:1] or [it for it in useful if rng.random() < SHAPE_SHARE]
+        if HOT_KEY in kept:
+            shaped = fitted(replace(shaped, workload=on_hot_key))
         return shaped.without(*(it for it in fitting if it not in kept))
 
     def _keys_are_due(self, most_s: float) -> bool:
@@ -629,7 +659,33 @@ class Chooser:
         ranked = sorted(
             (it for it in scores if scores[it] >= least or self._is_due(it)), key=rank, reverse=True
         )
-        return "+".join(self._group(ranked, MOST_WORKLOADS + 1, fits))
+        return self._with_transactions(self._group(ranked, MOST_WORKLOADS + 1, fits), faults, nodes)
+
+    def _with_transactions(
+        self, group: Sequence[str], faults: Sequence[str], nodes: int, *, has_hot_key: bool = False
+    ) -> str:
+        """Join the workloads of a run. If it has faults, add transactions over several keys where they are missing.
+
+        Only these commit on several nodes. A workload that fails without faults, or spoils its runs, is not added.
+        """
+        space = self._space
+        failing = {workload for name, workload, _ in self._failed if name.faults == CALM}
+        failing |= {it.place for it in map(Name.parse, space.options.exclude) if it.faults == CALM}
+        for workload in space.transactional if tuple(faults) != CALM else ():
+            if has_hot_key and has_keys(workload):
+                continue
+            if workload in group:
+                break
+            kept = group[: MOST_WORKLOADS - 1]
+            together = "+".join([*kept, workload])
+            is_sound = workload not in failing and self._spoiled[workload] < ASKED_TRIES
+            if (
+                is_sound
+                and all(space.can_share(it, workload) for it in kept)
+                and space.allows(Mix(together, tuple(faults), nodes))
+            ):
+                return together
+        return "+".join(group)
 
     def _group(
         self, ranked: Sequence[str], most: int, fits: Callable[[Sequence[str], str], bool]

@@ -25,7 +25,7 @@ from crosswind.nemesis.disk.crash_points.tally import RECOVERY, SHUTDOWN, START
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, from_json, in_order, repeated, stride, to_json, write
 from crosswind.reports.hunt.groups import Case
-from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
+from crosswind.reports.hunt.journal import BACKGROUND, MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
 from crosswind.reports.hunt.names import harms
 from crosswind.system.loading import name_of
 from crosswind.system.sql import variations
@@ -185,6 +185,8 @@ def _smaller(
         return [fault for fault in faults if fault[0].word in words]
 
     narrow = structs.replace(mix, workload=failure.workload) if failure.workload in mix.workloads else mix
+    if mix.background_maintenance:
+        yield narrow.without(BACKGROUND), faults
     if case.is_at_point:
         yield narrow, [_off_point(plan, fault, early=False) for fault in only(kinds[:1])]
     # In a run of pairs, the last one is the likeliest cause. Once it is alone, its halves are tried below.

@@ -33,7 +33,7 @@ from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
 from crosswind.reports.hunt.journal import MANY_KEYS, Attempt, Journal, Mix, Outcome
 from crosswind.reports.hunt.names import slug
-from crosswind.reports.hunt.summary import Summary, page
+from crosswind.reports.hunt.summary import EARLY, Summary, page
 from crosswind.reports.stored.record import RecordError, RunDirectory
 
 # With --all, repeating and shrinking get this share of the time. Half of it is kept for urgent findings.
@@ -191,7 +191,7 @@ class Hunt:
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account
         )
         warnings = dict.fromkeys(warning for it in self.outcomes for warning in it.misspelled)
-        summary = replace(summary, warnings=[*warnings, *self._notes])
+        summary = replace(summary, warnings=[*warnings, *self._notes, *filter(None, [summary.overrun])])
         with self._saving():
             RunDirectory(directory).write_report(page(summary))
         return replace(summary, unsaved=self.unsaved)
@@ -257,8 +257,11 @@ class Hunt:
                 return None
         number = self._number + 1
         mix = None
+        # A slow first start must not end a hunt that has tried no fault, and has a good part of its time left.
+        is_early = not self.running and self.spent_s < EARLY * self.options.time_s
+        hopeful = [self._left_s / 2] if is_early and not any(it.faults for it in self.outcomes) else []
         # The last run may count on the least overhead: if it is cut short, only time is lost that no other run fits.
-        for overhead_s in () if self._has_found else (self._overhead_s, self._overheads_s[0]):
+        for overhead_s in () if self._has_found else (self._overhead_s, self._overheads_s[0], *hopeful):
             mix = mix or self._chooser.choose(number, self._left_s - overhead_s)
         if mix is None:
             return None

@@ -13,7 +13,7 @@ from random import Random
 
 from crosswind.harness.hunt.space import Space
 from crosswind.nemesis.does import Does, declared
-from crosswind.nemesis.pairs import DURING, SAME, Pair, takes_away
+from crosswind.nemesis.pairs import DURING, OTHERS, SAME, Pair, takes_away
 from crosswind.reports.hunt.journal import Mix, Outcome
 
 
@@ -68,6 +68,16 @@ class PairChooser:
         urgent = {
             it for it in pairs if (it.when, it.on) == (DURING, SAME) and _is_crash_or_cut(does[it.second])
         }
+        # A commit stays open while one node is away, and must survive the crash of another.
+        if self._space.transactional:
+            urgent |= {
+                it
+                for it in pairs
+                if (it.when, it.on) == (DURING, OTHERS)
+                and does[it.first].deposes
+                and does[it.second].outage
+                and _is_crash_or_cut(does[it.second])
+            }
         heaviest = {
             sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
         }

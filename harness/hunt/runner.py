@@ -18,6 +18,7 @@ from pathlib import Path
 import msgspec
 
 from crosswind._bugs import InternalError
+from crosswind.checkers.runs.maintained import background_actions
 from crosswind.checkers.runs.pairs import made_pairs
 from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
@@ -125,6 +126,7 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         outcome.reached, outcome.operations = "load", measured.counts.get("ok", 0)
         outcome.faults, outcome.effective = len(proven), tuple(it for it, word in named if word in proven)
         outcome.deletes = {name: it.get("why_not", "") for name, it in facts.get("deletes", {}).items()}
+        outcome.actions = background_actions(run.history)
         ours = {word: it for it, word in named}
         made = {(it["name"], not lacking) for it, lacking in made_pairs(run.history)}
         pairs = [

@@ -16,26 +16,37 @@ from crosswind.harness.adapters.system import Subject, backend_of, supported
 from crosswind.harness.defaults import NODES
 from crosswind.harness.errors import PlanError
 from crosswind.harness.planning import machines
-from crosswind.harness.planning.network import HOSTS
+from crosswind.harness.planning.network import HOSTS, PROXIES
 from crosswind.harness.planning.plan import Plan, subject
 from crosswind.harness.planning.shapes import applies
 from crosswind.nemesis import NEMESES, does_of, having
 from crosswind.nemesis.does import declared
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.partition import Partition
+from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import AFTER, DURING, Pair, kinds_in, ways
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
-from crosswind.reports.hunt.journal import LARGE_VALUES, LONG_FAULTS, SHAPE_FIELDS, Mix, Options, Outcome
+from crosswind.reports.hunt.journal import (
+    BACKGROUND,
+    LARGE_VALUES,
+    LONG_FAULTS,
+    SHAPE_FIELDS,
+    Mix,
+    Options,
+    Outcome,
+)
 from crosswind.reports.hunt.names import NO_FAULT, harms
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import FAULT, WORKLOAD, Kind, LoadError, is_own, load, name_of
 from crosswind.workloads import TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.deleting import Deleting
 
-# These hit parts that no user's system has.
+# These hit parts that no user's system has, or need the orchestrator's own network.
 OF_THE_ORCHESTRATOR = tuple(
-    name for name, it in NEMESES.items() if "services" in declared(it).harms or "trigger" in it.needs
+    name
+    for name, it in NEMESES.items()
+    if "services" in declared(it).harms or it.needs & {"trigger", "corrupt"}
 )
 CALM = (NO_FAULT,)
 DISKS = "faults of disks"
@@ -158,8 +169,8 @@ class Space:
         if word in WORKLOADS and word not in self.system.workloads:
             return "Client lacks their methods"
         if word in NEMESES and word not in self._supported:
-            on_hosts = not self.groups and word in self._supported_on(HOSTS)
-            return "they need --network=hosts" if on_hosts else "the system's class does not support them"
+            fit = [it for it in (HOSTS, PROXIES) if not self.groups and word in self._supported_on(it)]
+            return f"they need --network={fit[0]}" if fit else "the system's class does not support them"
         flag = "--nodes" if word.startswith("nodes=") else "--workload" if _is_workload(word) else "--nemesis"
         return f"not named in {flag}"
 
@@ -167,6 +178,12 @@ class Space:
         """Return why skipping a workload, fault or load variation is no gap in coverage, or "" if it is a gap."""
         if self.is_asked(word):
             return ""
+        if word == BACKGROUND:
+            return (
+                ""
+                if self.has_background
+                else "no maintenance action of this hunt can run beside other faults"
+            )
         if word in SHAPE_FIELDS:
             fits = (
                 len(self.faults) > 1 if word == LONG_FAULTS else applies(SHAPE_FIELDS[word], self.workloads)
@@ -192,6 +209,16 @@ class Space:
             for name, kind in WORKLOADS.items()
             if issubclass(kind, Deleting) and kind.delete_method in self.system.methods
         ]
+
+    @property
+    def transactional(self) -> list[str]:
+        """Return the workloads with transactions over several keys. Those that show the most come first."""
+        return [it for it in ("txn", "rw-register", "bank", "phantom") if it in self.workloads]
+
+    @cached_property
+    def has_background(self) -> bool:
+        """Return whether maintenance can run in the background of other faults."""
+        return {NO_FAULT, Maintenance.name} < {*self.faults} and bool(self.system.background_actions)
 
     @property
     def is_shared(self) -> bool:

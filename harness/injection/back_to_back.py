@@ -4,7 +4,8 @@ The next fault begins as soon as the system serves clients again. A pair of faul
 turn. Its second fault begins after the first has had its effect, or after the first was healed.
 
 If a fault kills, pauses or partitions at most half of a role's nodes, it lasts until another node leads and clients
-are served. A pause or partition also lasts at least `failover_s`, so that timeouts expire. A fault that leaves all
+are served, if the data has replicas.
+A pause or partition also lasts at least `failover_s`, so that timeouts expire. A fault that leaves all
 nodes connected lasts until enough operations have succeeded during it. The first round follows the order of
 --nemesis, and later rounds are shuffled by the seed. After the first fault, a fault begins only if it is likely to
 end within the time limit.
@@ -110,6 +111,8 @@ class BackToBack(Injector):
         self._has_limit, self._may_skip = plan.has_time_limit, plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
+        self._has_replicas = plan.subject.has_replicas
+        self._visits: Counter[tuple[str, str]] = Counter()  # {(pair, node): how often it was chosen}
         self._series: dict[str, Iterator[Step]] = {}
         self._proven: Counter[str] = Counter()
         self._no_target: Counter[str] = Counter()  # {word: how many of its last turns hit no node}
@@ -170,7 +173,9 @@ class BackToBack(Injector):
         for number, words in enumerate(turns.rounds()):
             is_first, skipped = number == 0, False
             until_s = math.inf if is_first and not self._has_limit else self._began + self._time_limit_s
-            waiting = deque((word, False) for word in words if self._no_target[word] < 2)
+            waiting = deque(
+                (word, False) for word in words if self._no_target[word] < 2 for _ in range(self._times(word))
+            )
             if not waiting:
                 break
             while waiting:
@@ -193,6 +198,25 @@ class BackToBack(Injector):
                 break
         return "time"
 
+    def _times(self, word: str) -> int:
+        """Return how many turns in a row a fault or pair gets.
+
+        A fault of links involves both of their ends. But a restart under a fault within one node, such as a wrong
+        clock, says nothing about the other nodes. So it visits each, unless replicas elect the node that matters.
+        """
+        pair = Pair.parse(word)
+        if (
+            pair is None
+            or pair.on != SAME
+            or (self._has_replicas and "elections" in self._cluster.capabilities)
+        ):
+            return 1
+        first, second = (declared(self._nemesis(self._aimed[kind].name)) for kind in pair[:2])
+        is_within = not takes_away(first) and not first.harms & {"links", "connections"}
+        return (
+            len(aimed_at(self._cluster, self._aimed[pair.first].aim)) if is_within and second.restarts else 1
+        )
+
     def _draw(self, turns: Turns, word: str, *, long: bool) -> list[Turn]:
         """Return the next fault of a kind, or the two faults of a pair. A pair cycles through its variants."""
         if (pair := Pair.parse(word)) is None:
@@ -201,7 +225,8 @@ class BackToBack(Injector):
             places = ways(pair, self._known, self._cluster.roles)
             way = places[sum(it["name"] in map(str, places) for it in self._pairs) % len(places)]
             faults = [self._nemesis(self._aimed[kind].name) for kind in pair[:2]]
-            halves = turns.next_pair(way, faults, long=[long or self._is_own(kind) for kind in pair[:2]])
+            longs = [long or self._is_own(kind) for kind in pair[:2]]
+            halves = turns.next_pair(way, faults, long=longs, nodes=self._times(word))
         steps = [replace(half.inject, number=next(self._numbers)) for half in halves]
         if pair is not None:
             steps[1] = replace(steps[1], follows=Follows(steps[0].number, way.when, way.on))
@@ -256,7 +281,8 @@ class BackToBack(Injector):
         """Inject a pair of faults. The second begins while the first is active, or right after it is healed."""
         among = aimed_at(self._cluster, one.inject.aim)
         shared = [it for it in aimed_at(self._cluster, two.inject.aim) if it in among]
-        node, leads = await self._choose(one.inject, shared if follows.on == SAME and shared else among)
+        word = _word_of([one, two])
+        node, leads = await self._choose(one.inject, shared if follows.on == SAME and shared else among, word)
         async with asyncio.TaskGroup() as group:
             async with self._active(one, approach_s, node, leads=leads) as begun:
                 if begun is None or not begun.nodes or one.inject.number in self._failed:
@@ -268,11 +294,17 @@ class BackToBack(Injector):
             if follows.when != DURING:
                 await follow()
 
-    async def _choose(self, step: Step, among: Sequence[str]) -> tuple[str, bool]:
-        """Choose the target node for one fault of a pair. Return the node and whether it is a leader."""
+    async def _choose(self, step: Step, among: Sequence[str], pair: str) -> tuple[str, bool]:
+        """Choose the target node for one fault of a pair. Return the node and whether it is a leader.
+
+        A pair that comes again goes to the next node, since a node with a special job need not be a leader.
+        """
         leaders = await self._leaders() if len(self._cluster.nodes) > 1 else []
         fitting = [it for it in among if (it in leaders) == wants_leader(step)] or among
+        fewest = min(self._visits[pair, it] for it in fitting)
+        fitting = [it for it in fitting if self._visits[pair, it] == fewest]
         node = Random(repr(sorted(step.options.items()))).choice(fitting)
+        self._visits[pair, node] += 1
         return node, node in leaders
 
     async def _follow(
@@ -288,8 +320,8 @@ class BackToBack(Injector):
         if self.stuck or not among:
             return
         fault = self._nemesis(step.nemesis)
-        node, leads = await self._choose(step, among) if follows.on else ("", False)
         name = str(Pair(first.word, step.word, follows.when, follows.on))
+        node, leads = await self._choose(step, among, f"end of {name}") if follows.on else ("", False)
         made = {"first": first.number, "second": step.number, "when": follows.when, "on": follows.on}
         self._pairs.append({"name": name, "node": node, **made})
         # A fault of all nodes hits that one too, and some losses show only if no node is spared.
@@ -298,10 +330,10 @@ class BackToBack(Injector):
             node = ""
         async with self._active(turn, approach_s, node, leads=leads):
             pass
-        if follows.when == DURING and takes_away(
-            declared(fault)
-        ):  # its node is to work under the first half too
-            await asyncio.gather(self._serves(self._failover_s + SLACK_S), asyncio.sleep(SLACK_S))
+        # Its node is to work under the first half too.
+        if follows.when == DURING and takes_away(declared(fault)):
+            within_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
+            await asyncio.gather(self._serves(within_s), asyncio.sleep(SLACK_S))
 
     async def _is_done_or_hindered(self, first: Step, second: asyncio.Task[None]) -> None:
         """Wait until the second fault of a pair has ended, or until the first fault seems to block it.
@@ -400,7 +432,7 @@ class BackToBack(Injector):
             counts = self._recorder.counts
             enough = counts["ok"] + EXPOSED
             await until(lambda: counts["ok"] >= enough, min(most_s, EXPOSED_WITHIN_S), POLL_S)
-        elif _leaves_enough(self._away, self._cluster.roles):
+        elif self._has_replicas and _leaves_enough(self._away, self._cluster.roles):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(most_s, self._patience_s)):
                     await self._is_led(self._away)

@@ -17,6 +17,7 @@ from crosswind.nemesis import NEMESES
 from crosswind.nemesis.bursts import pairs
 from crosswind.nemesis.in_force import in_force
 from crosswind.nemesis.nemesis import SERIES, Adaptive, Evidence, Nemesis, Step
+from crosswind.nemesis.pairs import is_fragile
 from crosswind.nemesis.schedule import Schedule, in_order
 from crosswind.nemesis.states import POLL_S, reached, serving
 
@@ -90,6 +91,14 @@ class Injector:
     @property
     def now(self) -> list[str]:
         return [step.label for step in self._open.values()]
+
+    @property
+    def needs_quiet(self) -> bool:
+        """Return whether maintenance must wait, since another action runs, or a node may lack its data."""
+        faults = [self._nemesis(step.nemesis) for step in self._open.values()]
+        return (
+            self.stuck or is_fragile(*faults) or any(it.needs & {"maintenance", "versions"} for it in faults)
+        )
 
     @property
     def schedule(self) -> Schedule:

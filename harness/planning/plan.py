@@ -101,6 +101,7 @@ class Plan:
     may_skip: bool = field(default=False, kw_only=True, compare=False)
     not_given: tuple[str, ...] = field(default=(), kw_only=True)
     turns: tuple[str, ...] = field(default=(), kw_only=True)
+    background_maintenance: bool = field(default=False, kw_only=True)
     sql_variations: str | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
@@ -232,6 +233,11 @@ class Plan:
                 raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
 
     def _check_shape(self) -> None:
+        if self.background_maintenance and not self.subject.background_actions:
+            raise PlanError(
+                "--background-maintenance: the system has no action for it;"
+                " list a method in `maintenance` that takes neither `restart` nor both `leader` and `node`"
+            )
         if self.sql_variations is not None:
             if not self.subject.has_sql:
                 raise PlanError(
@@ -476,10 +482,16 @@ class Planner(Protocol):
     least_time_s: float
     has_networks: bool = False
     has_sql: bool = False
+    has_replicas: bool = True
     max_value_bytes: int = 0
 
     @property
     def pace(self) -> float: ...
+
+    @property
+    def background_actions(self) -> list[str]:
+        """Return the maintenance actions that can run in the background of faults."""
+        return []
 
     def where(self, plan: Plan) -> str:
         """Return the part of a run's id that tells what was tested."""

@@ -38,7 +38,7 @@ RUNS_FLAG = "--crosswind-runs"
 # The flags under their headings in the help, each with what it takes unless that is a number.
 GROUPS = {
     "usual flags": "system=SYSTEM workload=NAMES nemesis=NAMES time-limit=DURATION seed nodes fail-fast",
-    "faults": "schedule=RUN back-to-back stretch=FACTOR",
+    "faults": "schedule=RUN back-to-back background-maintenance stretch=FACTOR",
     "load": "rate concurrency keys first-key value-bytes quiet-time=DURATION sql-variations=NAMES client-processes",
     "checks": "check=FILE.py:NAME consistency-model=MODELS consistency-models=MODELS consistency=MODELS",
     "where the nodes run": "network=KIND ssh=MACHINES",
@@ -215,6 +215,9 @@ OPTIONS = (
     ),
     Option("stretch", _number(float, "a number"), True, "make faults so many times as long (default 1)"),
     Option("fail-fast", _yes, True, "end a run at its first violation", switch=True),
+    Option(
+        "background-maintenance", _yes, True, "run the system's maintenance actions all the time", switch=True
+    ),
     Option(
         "back-to-back",
         _yes,

@@ -27,6 +27,8 @@ GAP_S = (0.02, 0.1)
 # An action that restarts a node is followed by as much time as a kill is.
 RESTART_GAP_S = 2.0
 ACTION_S = 30.0
+# The number of each step that runs in the background of a run's schedule.
+BACKGROUND = -1
 
 
 class CanMaintain(CanRunUserCode, Protocol):
@@ -89,6 +91,11 @@ class Maintenance(BaseNemesis):
                 free_s = window[1] + RESTART_GAP_S * (name in self._restarting)
 
     async def inject(self, cluster: CanMaintain, step: Step) -> Evidence:
+        # Actions never overlap, not even with one that runs in the background.
+        if step.number != BACKGROUND and isinstance(
+            other := in_force(cluster).injected.get(BACKGROUND), asyncio.Task
+        ):
+            await asyncio.wait([other])
         actions = cluster.actions()
         name = step.options["action"] or list(actions)[step.number % len(actions)]
         force = in_force(cluster)
@@ -112,8 +119,20 @@ class Maintenance(BaseNemesis):
 
     async def heal(self, cluster: CanMaintain, step: Step) -> Evidence:
         begun: Evidence | asyncio.Task[Evidence]
-        begun = in_force(cluster).injected.pop(step.number, never_injected())
-        return begun if isinstance(begun, Evidence) else await begun
+        begun = in_force(cluster).injected.get(step.number, never_injected())
+        try:
+            return begun if isinstance(begun, Evidence) else await begun
+        finally:
+            in_force(cluster).injected.pop(step.number, None)
+
+
+def in_background(actions: Mapping[str, tuple[object, Sequence[str]]]) -> list[str]:
+    """Return the actions that may leave the system serving: all but restarts and handovers from the leader."""
+    return [
+        name
+        for name, (_, takes) in actions.items()
+        if "restart" not in takes and not {"leader", "node"} <= {*takes}
+    ]
 
 
 async def _choose(

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from crosswind.checkers.history import Call
+from crosswind.checkers.runs.maintained import MAINTENANCE
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
 from crosswind.reports.findings import Finding
@@ -32,10 +33,9 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
         anomaly = replace(anomaly, kind="revived-key")
     anomaly = replace(anomaly, message=words.visible(anomaly.message))  # a crash's words enter the name
     before = {fault.step: fault.nemesis for fault in run.history.faults() if fault.inject_ns <= shown_ns}
+    faults = [*before.values(), *([MAINTENANCE] if run.history.facts.get("background") else [])]
     return Failure(
-        name_of(
-            finding.checker, anomaly, before.values(), finding.point, workload if run.history.ops else ""
-        ),
+        name_of(finding.checker, anomaly, faults, finding.point, workload if run.history.ops else ""),
         anomaly.kind,
         finding.rule,
         words.visible(finding.headline),

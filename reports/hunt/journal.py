@@ -25,12 +25,14 @@ Purpose = Literal["search", "repeat", "shrink"]
 # {a shape of a run: the field of Mix that gives it}
 MANY_KEYS, HOT_KEY, LARGE_VALUES = "many keys", "hot key", "large values"
 QUIET_TIME, LONG_FAULTS = "quiet time", "long faults"
+BACKGROUND = "background maintenance"
 SHAPE_FIELDS = {
     MANY_KEYS: "keys",
     HOT_KEY: "keys",
     LARGE_VALUES: "value_bytes",
     QUIET_TIME: "quiet_s",
     LONG_FAULTS: "stretch",
+    BACKGROUND: "background_maintenance",
 }
 
 
@@ -70,6 +72,7 @@ class Mix(Struct, frozen=True):
     stretch: float = 1.0
     turns: tuple[str, ...] = ()
     sql_variations: str | None = None
+    background_maintenance: bool = False
 
     def __str__(self) -> str:
         nodes = f"{self.nodes} node{'s' * (self.nodes > 1)}"
@@ -95,13 +98,14 @@ class Mix(Struct, frozen=True):
 
     @property
     def shapes(self) -> tuple[str, ...]:
-        """Return how the run differs from a default run: many keys, hot key, large values, quiet time, long faults."""
+        """Return how the run differs from a default run, such as by many keys or long faults."""
         has = {
             MANY_KEYS: (self.keys or 0) > 1,
             HOT_KEY: self.keys == 1,
             LARGE_VALUES: self.value_bytes > 0,
             QUIET_TIME: self.quiet_s > 0,
             LONG_FAULTS: self.stretch > 1,
+            BACKGROUND: self.background_maintenance,
         }
         return tuple(shape for shape in has if has[shape])
 
@@ -173,6 +177,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     doubted:   whether the result is unknown because a stall or another cluster may have caused the failure
     suspect:   the failure that the run showed, if `doubted` is true
     deletes:   for each workload that supports deletes, why it deleted nothing; "" if it did delete
+    actions:   how many maintenance actions succeeded in the background
     """
 
     attempt: Attempt
@@ -199,6 +204,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     pairs: tuple[str, ...] = ()
     unproven_pairs: tuple[str, ...] = ()
     deletes: dict[str, str] = {}
+    actions: int = 0
 
     @property
     def failed_workload(self) -> str:

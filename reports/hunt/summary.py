@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from crosswind.checkers.verdict import Validity
-from crosswind.checkers.words import count
+from crosswind.checkers.words import count, listed
 from crosswind.nemesis.pairs import DURING, OTHERS, SAME
 from crosswind.reports import points, words
 from crosswind.reports.account import Account, Effect, Entry
@@ -43,6 +43,8 @@ ENDINGS = {
     "cut": "cut short",
 }
 WIDTH = 100
+# A hunt has ended early, or late, at these multiples of its time limit.
+EARLY, LATE = 0.75, 1.15
 DOUBTS_TOLD, RUNS_LISTED = 3, 300
 # {a unit of the account: its label}, for the units whose cases are listed by name
 LISTED = {WORKLOADS: "workloads", FAULTS: "faults", NODES: "nodes", SHAPES: "shapes"}
@@ -94,6 +96,8 @@ class Summary:
             )
         if validity is Validity.VACUOUS:
             said = f"{extent} tried. See the reasons, or raise --time-limit"
+            if self.spent_s < EARLY * self.options.time_s:
+                said = f"{extent} tried. The hunt ended early, since no further run was possible; see the reasons"
             if known := sum(it.ending == "excluded" for it in self.outcomes):
                 said = (
                     f"{count(known, 'run')} ended in a known finding, which hides all others."
@@ -103,6 +107,19 @@ class Summary:
         if validity is Validity.UNKNOWN:
             return validity, f"Not all that was asked for was tried; nothing found in {extent}"
         return validity, f"Nothing {'new ' * bool(self.excluded)}found in {extent}"
+
+    @property
+    def overrun(self) -> str:
+        """Say why the hunt took much longer than its limit; "" if it did not."""
+        limit_s = self.options.time_s
+        if self.spent_s <= LATE * limit_s:
+            return ""
+        late = [f"run {it.attempt.number}" for it in self.outcomes if it.at_s > limit_s] or ["the last run"]
+        stall_s = max((it.stall_s for it in self.outcomes), default=0)
+        return (
+            f"the hunt took {self.spent_s - limit_s:.0f} s more than its limit, since {listed(late)}"
+            " still had to heal faults, stop nodes and be judged"
+        ) + (f"; the machine stalled for up to {stall_s:.1f} s" if stall_s else "")
 
     @property
     def blockers(self) -> list[str]:
@@ -129,6 +146,8 @@ class Summary:
         judged = [it for it in self.outcomes if it.is_judged]
         faults, operations = sum(it.faults for it in judged), sum(it.operations for it in judged)
         said = f"{count(faults, 'fault')} took effect and {count(operations, 'operation')} succeeded"
+        if actions := sum(it.actions for it in judged):
+            said += f", with {count(actions, 'maintenance action')} in the background"
         return (said + ", not counting the excluded runs" * bool(self.excluded)) * bool(judged)
 
     @cached_property

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.sharded_store import store as sharded
 from crosswind.checkers.verdict import Anomaly
 from crosswind.harness.cli import main
 from crosswind.harness.errors import PlanError
@@ -468,3 +469,31 @@ def test_a_finding_names_the_variation_of_sql_that_it_needs(monkeypatch):
     (case,) = summary.findings[0].cases
     assert len(case.first.attempt.mix.variations) > 1
     assert "needs:    savepoints (a run without it passed)\n  SQL:      #1: BEGIN; COMMIT" in text(summary)
+
+
+SHARDED = sharded.__file__
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_runs_with_faults_have_transactions_over_several_keys_and_maintenance_beside_them(seed):
+    runs = [
+        it for it in mixes(hunted(correct, system=SHARDED, time_s=240, seed=seed)) if it.nemeses != ("none",)
+    ]
+    for mix in runs:
+        assert ("bank" if mix.keys == 1 else "txn") in mix.workloads
+        assert mix.background_maintenance or not mix.turns
+    assert {it.background_maintenance for it in runs if not it.turns} == {True, False}
+    assert {Pair.parse(word).on for it in runs for word in it.turns} >= {"same", "others"}
+
+
+def test_a_hunt_without_maintenance_has_none_in_the_background():
+    summary = hunted(correct, system=SHARDED, time_s=60, without=("maintenance",))
+    assert not any(it.background_maintenance for it in mixes(summary))
+    assert not any("background" in it or "corrupt" in it for it in summary.gaps)
+
+
+def test_only_a_hunt_that_has_used_its_time_advises_more_and_an_overrun_has_a_reason():
+    summary = hunted(lambda it, schedule: schedule and Outcome(it, "vacuous"), time_s=20)
+    early, punctual, late = (replace(summary, spent_s=it) for it in (9, 20, 27))
+    assert "--time-limit" in punctual.conclusion[1] and "--time-limit" not in early.conclusion[1]
+    assert not punctual.overrun and "7 s more than its limit, since" in late.overrun

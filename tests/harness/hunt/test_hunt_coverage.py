@@ -73,7 +73,7 @@ def test_the_numbers_add_up_whatever_is_filtered_or_lost(seed):
         units.WORKLOADS: len(WORKLOADS),
         units.FAULTS: len(NEMESES) - 1,
         units.NODES: len({1, 3, *options.nodes}),
-        units.SHAPES: 5,
+        units.SHAPES: 6,
         units.COMBINATIONS: len(space.workloads) * len(space.alone),
         units.POINTS: min(7, len(outcomes)),
         units.RUNS: len(outcomes),

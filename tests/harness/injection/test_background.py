@@ -1,0 +1,50 @@
+"""Maintenance in the background, and faults on a store without replicas."""
+
+import pytest
+
+import crosswind
+from benchmarks.sharded_store.store import BUG, ShardedStore
+from crosswind.reports.stored.record import load
+from crosswind.reports.terminal.text import failure
+
+pytestmark = pytest.mark.slow
+
+
+class Refusing(ShardedStore):
+    maintenance = ("checkpoint",)
+
+    def checkpoint(self, node):
+        return False
+
+
+class Mistaken(ShardedStore):
+    def checkpoint(self, node):
+        raise KeyError("typo")
+
+
+@pytest.fixture(autouse=True)
+def elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize(("system", "validity"), [(Refusing, "vacuous"), (Mistaken, "unknown")])
+def test_actions_that_do_not_work_are_no_pass(system, validity):
+    result = crosswind.run(system, "txn", "none", time_limit_s=3, background_maintenance=True)
+    assert result.validity == validity
+    assert any("the action checkpoint" in it.summary for it in result.verdicts)
+
+
+@pytest.mark.long
+def test_actions_in_the_background_meet_open_transactions(monkeypatch):
+    monkeypatch.setenv(BUG, "early-recovery")
+    options = {"time_limit_s": 60, "rate": 300, "fail_fast": True, "background_maintenance": True}
+    assert crosswind.run(ShardedStore, "txn+bank", "latency", **options).validity == "no"
+
+
+@pytest.mark.long
+def test_a_restart_under_a_wrong_clock_visits_each_shard():
+    result = crosswind.run(ShardedStore, "txn+bank", "kill-during-clock@same", background_maintenance=True)
+    assert result.validity == "yes", failure(result.directory)
+    facts = load(result.directory).history.facts
+    assert {it["node"] for it in facts["back_to_back"]["pairs"]} == {*facts["nodes"]}
+    assert all(it["succeeded"] > 3 for it in facts["background"].values())
