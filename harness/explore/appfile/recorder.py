@@ -27,6 +27,7 @@ LONG_POLL_S = 2.0
 MOST_WAIT_S = 60.0
 # How long the stores may go on changing after a request.
 MOST_SETTLING_S = 5.0
+_LOOK_S = 0.05
 # Replies are kept only to recognise a lookup that found nothing, and such a reply is short.
 _KEPT_BYTES = 4096
 STREAM = "its reply is a stream or a long poll, which was passed on and cannot be replayed"
@@ -178,22 +179,34 @@ class Recorder:
         # The first requests of an application are often slow, and are no polls.
         return LONG_POLL_S if any(it.changes for it in self.recording.requests) else self._timeout_s
 
+    def _after_jobs(self, before: Snapshot) -> State:
+        """Return the changes of a request once its jobs are done, which would otherwise wait in all later states."""
+        replied_s = time.monotonic()
+        changes = settled(self._stores, before, self._quiet_s)
+        tables = {it.table for it in work(changes)}
+        if not self._traffic.may_find_job(tables, replied_s):
+            return changes
+        while self._traffic.may_find_job(tables, replied_s):
+            time.sleep(_LOOK_S)
+        return settled(self._stores, before, _LOOK_S)
+
     def _note(self, request: Request, response: HTTPResponse, body: bytes | None) -> None:
         if body is None:
             self.recording.passed[request.name()] = STREAM
             return
         before, changes = self._last, self._stores.read(since=self._last)
         if request.method not in READS or work(changes):
-            changes = settled(self._stores, before, self._quiet_s)
+            changes = self._after_jobs(before)
         if changes:
             self._last = self._stores.snapshot()
             cookies = [
                 it.partition(";")[0].partition("=")[2] for it in response.headers.get_all("Set-Cookie", [])
             ]
             self.recording.sessions |= self._stores.tables_named_by(cookies) if cookies else set()
+        self._traffic.read()
         statements = frozenset(
             it.statement or it.label
-            for it in self._traffic.read()
+            for it in self._traffic.messages
             if it.side == "request" and it.source != CLIENT and not it.routine
         )
         text = body.decode(errors="replace") if len(body) <= _KEPT_BYTES else None

@@ -13,14 +13,14 @@ from functools import partial
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules, folder
 from crosswind.harness.explore.judgement.comparison import Comparison
-from crosswind.harness.explore.judgement.noise import Noise as FileNoise
-from crosswind.harness.explore.judgement.noise import of_files
+from crosswind.harness.explore.judgement.file_noise import FileNoise, of_files
 from crosswind.harness.explore.judgement.pace import Pace
 from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
+from crosswind.harness.explore.running.background import statement_of
 from crosswind.harness.explore.running.stopwatch import timed
-from crosswind.harness.explore.running.traffic import Traffic
-from crosswind.harness.explore.state import Snapshot, State, Stores, View, differences, stores_of
+from crosswind.harness.explore.running.traffic import Traffic, workers_of
+from crosswind.harness.explore.state import Difference, Snapshot, State, Stores, View, differences, stores_of
 from crosswind.harness.explore.state.file_places import places_of
 from crosswind.harness.explore.state.file_store import Files
 from crosswind.harness.explore.state.noise import Noise, patterns_of
@@ -59,7 +59,9 @@ class Bench:
     noise:   what timers and chance were seen to change. sequences: the columns that go on despite resets and restarts
     probes:  the last run of actions from a start, until a case learns from it
     awaited: the actions whose late work was watched for longer than usual
-    idle:    the messages that were seen while no action was running
+    idle:    the messages that were seen while no action was running. timers: their labels
+    timed:   what was seen to change then. polled: by action, the polls that have seen its work
+    late_tables, waited_s: what has changed during the waits, and their time, since a trial has last cleared them
     recover_s: how long the application may keep failing after a fault
     """
 
@@ -70,9 +72,9 @@ class Bench:
         found, files = stores_of(app), folder(app)
         self.kinds = {app.roles.get(it.name, it.name): it.kind for it in found}
         self.programs = [it for it, role in app.roles.items() if role not in {*self.kinds, *app.external}]
-        self._workers = {app.roles[it] for it in self.programs if not app.node(it).address}
+        self._workers = workers_of(app) - self.kinds.keys()
         self.case, self.noise = Case(()), Noise()
-        self.recovery, self._pace = Recovery(self._restart_afresh), Pace(self.noise)
+        self.recovery, self.pace = Recovery(self._restart_afresh), Pace(self.noise)
         self.probes: dict[tuple[tuple[Action, ...], int], Run] = {}
         self.sequences: set[tuple[str, str]] = set()
         self.awaited: set[Action] = set()
@@ -80,7 +82,10 @@ class Bench:
         # The names of the actions that have run, with the labels of the writes that they did not wait for.
         self._unawaited: dict[str, set[str]] = {}
         self._is_restless = False
-        self._polls: set[str] = set()
+        self.idle: list[Message] = []
+        self.timed, self.late_tables, self.waited_s = Noise(), set[str](), 0.0
+        self.polled: dict[str, set[str]] = {}
+        self.timers: set[str] = set()
         self._watched: set[tuple[int, Action | None]] = set()
         if rules.prepare:
             rules.prepare(app)
@@ -89,7 +94,8 @@ class Bench:
         open_files = partial(Files, places, restart, rules.ignore) if places else None
         self.stores = stack.enter_context(Stores(found, [files], open_files))
         self.file_noise = FileNoise(app, self.stores, self.programs)
-        self.idle = [*traffic.messages] if self._workers and self.watch_idle(None) else []
+        if self._workers and self.watch_idle(None):
+            self.idle = [*traffic.messages]
         # Otherwise a recording would take each request that is logged for one that writes.
         if self.stores.files and (self.stores.files.has_open_files or of_files(self.read())):
             self.file_noise.at_rest()
@@ -113,26 +119,44 @@ class Bench:
         self.traffic.begin()
         for _ in range(_IDLE_LOOKS):
             time.sleep(IDLE_S / _IDLE_LOOKS)
-            for it in differences(self._plain.view(self.read()), View()):
+            for it in differences(self._plain.masks.view(self.read()), View()):
                 self.noise.add(patterns_of(it))
-        self._polls |= {it.label for it in self.traffic.read()}
+                self.timed.add(patterns_of(it))
+        seen = self.traffic.read()
+        self.timers |= {it.label for it in seen}
+        # A job that was left in the stores is done once, while a timer comes in each half of the time.
+        halves = [
+            {(it.label, it.statement) for it in seen if (it.time_s < IDLE_S / 2) is is_first}
+            for is_first in (True, False)
+        ]
+        ticks = [it for it in seen if all((it.label, it.statement) in half for half in halves)]
+        self.idle += ticks
+        self.traffic.background.ticking |= {statement_of(it) for it in ticks if _may_have_written(it)}
         return True
 
     @property
     def gap_s(self) -> float:
         """Return the longest pause that was seen in the late work of the case."""
-        return self._pace.gap_s(it.name for it in self.case.actions)
+        return self.pace.gap_s(it.name for it in self.case.actions)
 
     @property
     def _goes_on(self) -> bool:
         return bool(self.gap_s) or any(
-            self._unawaited.get(it.name, set()) - self._polls for it in self.case.actions
+            self._unawaited.get(it.name, set()) - self.timers for it in self.case.actions
         )
 
     @property
     def is_late(self) -> bool:
         """Tell whether work may go on after a reply. A fault may give a worker a job that it otherwise lacks."""
         return bool(self._workers) or self._goes_on
+
+    @property
+    def is_asleep(self) -> bool:
+        """Tell whether no role can be expected to mend a state: the case has no late work, and workers are silent."""
+        self.traffic.read()
+        if self.rules.within_s or self.rules.quiet_s or self._goes_on or self.late_work():
+            return False
+        return bool(self._workers) and self.traffic.background.pollers.are_asleep
 
     @property
     def quiet_s(self) -> float:
@@ -145,7 +169,7 @@ class Bench:
     @property
     def pause_s(self) -> float:
         """Return how long to wait for more changes when a state could be either final or intermediate."""
-        gap_s = self._pace.gap_s((it.name for it in self.case.actions), only_unannounced=True)
+        gap_s = self.pace.gap_s((it.name for it in self.case.actions), only_unannounced=True)
         return max(2 * gap_s, 0.1) if self.is_late else 0.0
 
     @property
@@ -173,6 +197,8 @@ class Bench:
         if names:
             with self.app.killed(*names):
                 self.recovery.resets = 0
+                self.traffic.read()
+            self.traffic.background.pollers.note_restart()
 
     def _restart_afresh(self) -> None:
         self.stores.reset(self.case.start)
@@ -229,13 +255,18 @@ class Bench:
             )
             if now_s >= min(until_s, last_s):
                 self._is_restless = now_s < until_s
+                self.waited_s += now_s - began_s
                 return state
             time.sleep(_POLL_S)
             before, state = state, self.read()
             if state != before and (new := self._work(state)) != (old := self._work(before)):
                 if action:
-                    self._pace.note(action, old, new, time.monotonic() - changed_s)
+                    self.pace.note(action, old, new, time.monotonic() - changed_s)
+                self.late_tables |= {it.table for it in (new - old) + (old - new)}
                 changed_s = time.monotonic()
+
+    def work_in(self, state: State) -> list[Difference]:
+        return differences(self._work(state), View())
 
     def _work(self, state: State) -> View:
         """Return a state without what timers change, and without the times that a heartbeat keeps renewing."""
@@ -270,16 +301,26 @@ class Bench:
         return run
 
     def _await_work(self, action: Action, is_known: Callable[[State], bool], until_s: float) -> State:
-        first_s = (
-            0 if action.name in self._unawaited else _WORKER_QUIET_S if self._workers else _FIRST_QUIET_S
-        )
+        is_first, replied_s = action.name not in self._unawaited, time.monotonic()
+        tables = {it.table for it in self._work(self.read())}
+        # A poll that has once found a job of this action must have its turn in each new state.
+        awaits_polls = not self.rules.quiet_s and (is_first or self._goes_on)
 
         def patience(state: State) -> float:
             if time.monotonic() < until_s:
                 return math.inf
-            return _POLL_S if is_known(state) else self.rules.quiet_s or max(first_s, self.quiet_s)
+            if is_known(state):
+                return _POLL_S
+            if awaits_polls and self.traffic.may_find_job(tables, replied_s):
+                return math.inf
+            first_s = _WORKER_QUIET_S if is_first and self._workers and not self.is_asleep else _FIRST_QUIET_S
+            return self.rules.quiet_s or max(first_s if is_first else 0.0, self.quiet_s)
 
-        state = self.settle(patience, max(0.0, until_s - time.monotonic()), action.name)
+        state = self.settle(patience, max(1.0, until_s - time.monotonic()), action.name)
+        self.traffic.read()
+        self.polled.setdefault(action.name, set()).update(
+            self.traffic.background.pollers.of(tables, replied_s)
+        )
         jobs = (it for it in self.traffic.messages if it.source in self._workers and _may_have_written(it))
         self._unawaited.setdefault(action.name, set()).update(it.label for it in (*self.late_work(), *jobs))
         return state

@@ -46,7 +46,7 @@ def beside_controls(
         if len(hits) >= (needed if len(hits) == repeats else _RARE_HITS):
             break
         # Controls last as long as the trial until a timer has had its chance.
-        linger_s = first.trial.seconds if repeats * first.trial.seconds < IDLE_S else 0.0
+        linger_s = expected.exposure_s(again.trial.seconds) if repeats * first.trial.seconds < IDLE_S else 0.0
         # Two controls in a row break the step with what happens in every second run.
         if any(expected.learn_again(linger_s) for _ in range(2 if repeats == 2 else 1)):
             return None

@@ -90,6 +90,18 @@ class Comparison:
         for it in set.intersection(*({*self.masks.view(self._judged(it))} for it in states)):
             self._own[it.table].add(it)
 
+    def contested(self, runs: Sequence[State], timed: Iterable[Pattern]) -> set[Pattern]:
+        """Return the columns of timers that each of these runs updates too, and whose values are not compared."""
+        views = [self.masks.view(self._judged(it)) for it in runs]
+        found = set()
+        for it in (it for it in timed if it.path and not self.is_ignored(it.table, it.path)):
+            facts = [
+                [fact for fact in view if it.fits(fact) and it.path in dict(fact.values)] for view in views
+            ]
+            if all(facts) and (it in self.left_out or self.masks.varies(facts[0][0], it.path)):
+                found.add(it)
+        return found
+
     def extent(self) -> object:
         """Return a value that changes whenever less is compared."""
         return self.masks.extent(), self._links.extent(), {*self.noise, *self._shared}, {*self.noise}
@@ -98,7 +110,11 @@ class Comparison:
         """Return the facts of a state that are judged."""
         foreign = [it for it in self._shared if not any(map(it.fits, self._own[it.table]))]
         view, kept = (
-            without(self.masks.view(self._judged(state)), [*self.noise, *foreign], self.left_out),
+            without(
+                self.masks.view(self._judged(state)),
+                [*self.noise, *foreign, *self._shared.flushed],
+                self.left_out,
+            ),
             View(),
         )
         if not self._rules.ignore:

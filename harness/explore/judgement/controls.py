@@ -10,8 +10,9 @@ from itertools import filterfalse, pairwise
 
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, NotJudged, Reply
 from crosswind.harness.explore.judgement.bench import IDLE_S, Bench, Run
+from crosswind.harness.explore.judgement.buffers import examine_late_work
 from crosswind.harness.explore.judgement.comparison import Comparison
-from crosswind.harness.explore.judgement.noise import of_files
+from crosswind.harness.explore.judgement.file_noise import of_files
 from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.replies import answered, as_state, only_reads
 from crosswind.harness.explore.state import Difference, State
@@ -70,6 +71,10 @@ class Controls:
             comparison.masks.learn([as_state(action.name, it.replies[place]) for it in runs])
         if len(actions) == 1:
             comparison.learn_own([it.state for it in runs])
+        if any(examine_late_work(bench, it, self._case.start) for it in actions):
+            raise Outdated
+        if bench.traffic.background.has_timers:
+            bench.watch_idle(None)
         self._explain_drifts(actions)
         self._explain_differences(actions)
         del runs[:-_KEPT_RUNS]

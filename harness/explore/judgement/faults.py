@@ -261,8 +261,7 @@ class UnderFault:
                 writes = Counter(it.label for it in bench.late_work() if it.label not in polls)
                 writes -= Counter(it.label for it in self._once.messages)
                 self._repeats.setdefault(max(writes.values(), default=0), time.monotonic())
-            is_known = len(self._repeats) < 3 and any(map(self._expected.is_confirmed, matches))
-            return bench.quiet_s if is_known else None
+            return self._expected.patience_s(matches) if len(self._repeats) < 3 else None
 
         self._repeats = {}
         return bench.settle(patience, bench.within_s)

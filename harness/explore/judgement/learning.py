@@ -12,12 +12,14 @@ from crosswind.harness.explore.judgement.actions import Action, Answer, Case, No
 from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.comparison import Match
 from crosswind.harness.explore.judgement.controls import Controls, Outdated, Runs
+from crosswind.harness.explore.judgement.file_noise import of_files
 from crosswind.harness.explore.judgement.findings import clause, finding_of, leading
-from crosswind.harness.explore.judgement.noise import of_files
 from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.replies import answered, as_state, http_calls, only_reads
+from crosswind.harness.explore.running.background import statement_of
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.state import Difference, State, differences
+from crosswind.harness.explore.state.differences import column_names
 from crosswind.harness.explore.state.noise import patterns_of
 from crosswind.harness.scripted import NoEffect
 from crosswind.nemesis.nemesis import CLIENT
@@ -26,14 +28,17 @@ from crosswind.reports.words import shorten
 
 # How long a control is watched at most to last as long as its trial, and how long it is repeated to wear a service out.
 _LINGER_S, _WEARING_S = 8.0, 20.0
-_MOST_BEGINNINGS = 4
+_MOST_BEGINNINGS = 6
+# How long a worker that waits in a server may take to show that it has a job.
+_WAKING_S = 0.5
 
 
 class Expected:
     """The expected results of a case, learned from runs without faults. Raises NotJudged.
 
     runs:   the runs made on this cluster, shared by all cases
-    broken: the tables that are affected by this case's confirmed findings
+    broken: the kinds of differences that this case's findings have kept through a whole wait
+    was_hurried: whether the last trial has therefore cut a wait short
     controlled: the names of the findings that have had a run without faults beside them
     trials: how many trials have run, with their repetitions
     version: a number that grows whenever the expectations change. suspected: the differences of the last finding
@@ -42,7 +47,8 @@ class Expected:
     def __init__(self, bench: Bench, case: Case, runs: Runs) -> None:
         self._bench, self.case, self._runs = bench, case, runs
         self.version, self.trials, self.suspected = 0, 0, list[Difference]()
-        self.broken: set[str] = set()
+        self.broken: set[object] = set()
+        self.was_hurried = False
         self.controlled: set[str] = set()
         first, last = case.actions[0], case.actions[-1]
         self._sequences = [[first, last], [last, first]]
@@ -170,8 +176,6 @@ class Expected:
 
         linger_s: how long the trial has lasted. A timer gets as much time in its control
         """
-        if all(it.kind in ("missing", "doubled", "link") for it in self.suspected):  # no timer does that
-            linger_s = 0.0
         try:
             has_changed = self._learn_more(min(linger_s, _LINGER_S))
         except Outdated:
@@ -209,13 +213,45 @@ class Expected:
             self._learn(actions, len(self.runs_of(actions)) + 1)
         return is_outdated or self.comparison.extent() != before
 
-    def is_confirmed(self, match: Match) -> bool:
-        """Tell whether a state differs only in tables that already have a confirmed finding.
+    def patience_s(self, matches: Sequence[Match]) -> float | None:
+        """Return how long a wrong state must last, or None if the application gets the whole wait to mend it."""
+        for found in (it.suspects or it.differences for it in matches):
+            if found and self.broken.issuperset(map(_kind_of, found)):
+                self.was_hurried = True
+                return self._bench.quiet_s
+        # A row that no run without faults has may be a job for later.
+        has_job = any(self.comparison.is_unusual(it) for match in matches for it in match.differences)
+        return _WAKING_S if not has_job and self._bench.is_asleep else None
 
-        A trial then need not wait for the application to repair the difference.
-        """
-        tables = {it.table for it in match.suspects or match.differences}
-        return bool(tables) and tables <= self.broken
+    def note_broken(self) -> None:
+        self.broken.update(map(_kind_of, self.suspected))
+
+    def exposure_s(self, seconds: float) -> float:
+        """Return for how much of the last trial's time a timer could have made its differences."""
+        is_late = any(it.table in self._bench.late_tables for it in self.suspected)
+        return seconds if is_late else seconds - self._bench.waited_s
+
+    def blind_spots(self) -> Iterator[tuple[object, str]]:
+        """Yield what timers and polls keep from being judged, each with the reason."""
+        bench = self._bench
+        for action in dict.fromkeys(self.case.actions):
+            runs = self.runs_of([action])
+            timers = bench.traffic.background.ticking
+            writes = " ".join(
+                it.statement or it.label
+                for run in runs
+                for it in run.messages
+                if it.side == "reply" and not it.harmless and statement_of(it) not in timers
+            )
+            for it in self.comparison.contested([it.state for it in runs], bench.timed) if runs else ():
+                if ":" in it.table or it.path.partition(".")[0] in writes:
+                    yield (
+                        it,
+                        "a timer changes it as well as a request, so it is not judged; slow that timer down",
+                    )
+            filled = {it.table for run in runs[-1:] for it in self.comparison.view(run.state) if not it.key}
+            for poll in bench.traffic.background.pollers.of(filled) - bench.polled.get(action.name, set()):
+                yield f"any job that {poll} takes", "no run has lasted until this poll; raise quiet_s"
 
     def take_for_chance(self, found: Sequence[Difference]) -> None:
         """Leave out differences that do not come back, if they are only in tables that the case does not change."""
@@ -246,3 +282,7 @@ class Expected:
     def _learn(self, actions: Sequence[Action], times: int, linger_s: float = 0.0) -> None:
         self.controls.learn(actions, times, linger_s)
         self._learned[tuple(actions)] = actions
+
+
+def _kind_of(difference: Difference) -> object:
+    return difference.table, difference.effect, *column_names(difference.columns)

@@ -133,24 +133,28 @@ class CaseRunner:
             ):
                 raise Spoiled(symptom)
         if not is_new:
-            expected.broken.update(finding.tables)
+            expected.note_broken()
             if self.bench.recovery.cures and not (self._is_fresh or self.bench.restarted):
                 expected.controls.good_run(expected.case.actions[:1])
             return True
-        was_hurried = (
-            expected.broken and self.bench.is_late
-        )  # a new finding needs the whole wait for late work
-        expected.broken.clear()
-        if was_hurried or expected.learn_again(0.0 if finding.rule is Rule.ALIVE else seconds):
+        if expected.was_hurried and self.bench.is_late:  # a new finding needs the whole wait for late work
+            expected.broken.clear()
+            return False
+        if expected.learn_again(0.0 if finding.rule is Rule.ALIVE else expected.exposure_s(seconds)):
             return False
         if self._is_fresh or not expected.controls.spoiled:
             expected.controlled.update(finding.names)
+        # After a fault, a backoff may end just too late, so its first repetition gets the whole wait too.
+        if finding.rule is Rule.SERIAL or self.rig.confirmed.issuperset(finding.names):
+            expected.note_broken()
         return True
 
     def _once(self, point: Point | None, run: Callable[[Trial], Finding | None]) -> Trial:
         expected, trial, began_s = self.expected, Trial(point), time.monotonic()
         restarts, is_gone = len(self.cluster.app.restarts), False
         self._faulted, self.rig.has_unverified_trials = [], True
+        expected.suspected, expected.was_hurried = [], False
+        self.bench.late_tables, self.bench.waited_s = set(), 0.0
         try:
             trial.finding = run(trial)
         except Crashed as error:

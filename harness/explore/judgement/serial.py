@@ -62,7 +62,7 @@ class Race:
             matches = [self._match(state, it) for it in allowed or self._serial]
             if any(it.is_exact for it in matches):
                 return self._bench.pause_s
-            return self._bench.quiet_s if any(map(self._expected.is_confirmed, matches)) else None
+            return self._expected.patience_s(matches)
 
         state = self._bench.settle(patience, self._bench.within_s)
         ends = [

@@ -217,6 +217,8 @@ class CaseSource:
                 whole.note(f"{pattern} is left out: {reason}")
             else:
                 whole.account.leave_out(BLIND_SPOTS, pattern, f"{reason}; if it is late work, raise quiet_s")
+        for what, reason in self._expected.blind_spots():
+            whole.account.leave_out(BLIND_SPOTS, what, reason)
         whole.masks = sorted({*whole.masks, *comparison.masks.listed()})
         whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
         self.entry.trials = len(result.trials)

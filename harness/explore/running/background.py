@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from crosswind.harness.explore.running.pollers import Pollers
 from crosswind.harness.scripted.at_exchange import Seen
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.result import Message
 
 # The role that sends a statement, and its text without values.
 Statement = tuple[str, str]
+_RECURS_S = 0.45
 
 
 def statement_of(message: Message) -> Statement:
@@ -18,20 +20,33 @@ def statement_of(message: Message) -> Statement:
 
 
 class Background:
-    """Watches all exchanges of a cluster, also those between two runs."""
+    """Watches all exchanges of a cluster, also those between two runs.
 
-    def __init__(self) -> None:
+    began_s: the time from which the exchanges count theirs
+    has_timers: whether a statement has come again, a while later, with no request in between
+    ticking: the statements that were seen to write again and again while the application was left alone
+    """
+
+    def __init__(self, workers: Collection[str] = (), began_s: float = 0.0) -> None:
+        self.pollers, self._began_s, self.ticking = Pollers(workers), began_s, set[Statement]()
+        self.has_timers = self._has_replied = False
+        self._since_reply: dict[Statement, float] = {}
         self._in_flight: set[int] = set()
         self._unprompted: set[Statement] = set()
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
         for it in records:
+            role = roles.get(it.source, it.source)
+            self.pollers.see(it, role, self._began_s + it.time_s, is_idle=not self._in_flight)
             if it.source == CLIENT and it.side == "request" and not it.one_way:
                 self._in_flight.add(it.number)
             elif it.source == CLIENT:
                 self._in_flight.discard(it.number)
+                self._since_reply, self._has_replied = {}, True
             elif not self._in_flight and _is_work(it):
-                self._unprompted.add((roles.get(it.source, it.source), it.statement))
+                self._unprompted.add((role, it.statement))
+                first_s = self._since_reply.setdefault((role, it.statement), it.time_s)
+                self.has_timers |= self._has_replied and it.time_s > first_s + _RECURS_S
 
     def end_run(self) -> None:
         """Forget the requests that a fault has left without a reply."""
@@ -50,7 +65,7 @@ class Background:
                 {statement_of(it) for it in run if it.side == "reply" and not it.harmless} for run in runs
             ]
             own |= {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
-            own |= set.intersection(*writes)
+            own |= set.intersection(*writes) - self.ticking
         return self._unprompted - own
 
 

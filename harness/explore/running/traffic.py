@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import asdict
 
 from crosswind.clusters.proxies.polls import Polls
 from crosswind.harness.explore.running.background import Background
 from crosswind.harness.scripted import App
 from crosswind.reports.exploration.result import Message
+
+
+def workers_of(app: App) -> set[str]:
+    """Return the roles without a port."""
+    return {role for it, role in app.roles.items() if role not in app.external and not app.node(it).address}
 
 
 class Traffic:
@@ -20,7 +25,7 @@ class Traffic:
 
     def __init__(self, app: App, hide: Callable[[str], str], labels: dict[str, str]) -> None:
         self._app, self._hide, self._labels = app, hide, labels
-        self.overflowed, self.background = False, Background()
+        self.overflowed, self.background = False, Background(workers_of(app), app._session.began_s)
         # The index of the first record that has not been read.
         self._cursor = 0
         self.begin()
@@ -36,6 +41,11 @@ class Traffic:
         self._polls = Polls()
         # A small number for each hash of content. The hash stays out of the report, since it depends on values.
         self._variants: dict[int, int] = {}
+
+    def may_find_job(self, tables: Collection[str], since_s: float) -> bool:
+        """Tell whether a role that polls has yet to look at these tables, which have last changed at `since_s`."""
+        self.read()
+        return self.background.pollers.are_due(tables, since_s)
 
     def read(self) -> list[Message]:
         """Add the cluster's new exchanges to those of the current run, and return them."""

@@ -56,9 +56,10 @@ def patterns_of(difference: Difference, steady: Iterable[Fact] = ()) -> list[Pat
 
 
 class Noise:
-    """A set of patterns, which widens when many are alike."""
+    """A set of patterns, which widens when many are alike. flushed: those of buffers, which land in any run"""
 
     def __init__(self) -> None:
+        self.flushed: set[Pattern] = set()
         self._groups: dict[tuple[str, str, str], set[Pattern]] = defaultdict(set)
 
     def __iter__(self) -> Iterator[Pattern]:
@@ -72,6 +73,10 @@ class Noise:
             if len(group) > _MOST_ALIKE:
                 common = frozenset.intersection(*(old.values for old in group))
                 self._groups[it.table, it.kind, it.path] = {replace(it, key=None, values=common)}
+
+    def add_flushed(self, patterns: Iterable[Pattern]) -> None:
+        self.flushed.update(patterns)
+        self.add(self.flushed)
 
     def hides(self, difference: Difference) -> bool:
         got, wanted = (without(View(filter(None, [it])), self) for it in (difference.got, difference.wanted))

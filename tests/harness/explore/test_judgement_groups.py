@@ -11,10 +11,12 @@ from crosswind.harness.explore.judgement.bench import Run
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.faults import UnderFault
 from crosswind.harness.explore.judgement.learning import Expected, NotJudged
+from crosswind.harness.explore.judgement.pace import Pace
 from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.judgement.serial import Race
 from crosswind.harness.explore.judgement.words import admits_failure, uses_up_token
+from crosswind.harness.explore.running.background import Background
 from crosswind.harness.explore.search.stopping import Limits, Stopped, note_stop
 from crosswind.harness.explore.state import Change, Masks, StoreError
 from crosswind.harness.explore.state.files import Folder
@@ -239,7 +241,8 @@ def bench_of(once, twice, replies, end):
         within_s=0,
         pause_s=0,
         is_late=False,
-        traffic=SimpleNamespace(messages=[]),
+        traffic=SimpleNamespace(messages=[], background=Background()),
+        pace=Pace(Noise()),
         stores=SimpleNamespace(keep_order=lambda _: False),
         calls=list,
         noise=Noise(),

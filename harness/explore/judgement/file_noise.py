@@ -19,7 +19,7 @@ def of_files(state: State) -> list[Change]:
     return [it for it in state if it.store == "file"]
 
 
-class Noise:
+class FileNoise:
     """Each experiment is made once on a cluster, and only when files matter. It returns whether it has muted any."""
 
     def __init__(self, app: App, stores: Stores, programs: Sequence[str]) -> None:

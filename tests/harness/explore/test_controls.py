@@ -1,0 +1,53 @@
+"""Services that remember and tick. Each bug is found with no setting, and each twin has no finding."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("psql"), reason="needs PostgreSQL")]
+VOTE = "curl -sS -X POST $URL/vote"
+# The session has expired when the search begins.
+LOG_IN = "j=$(mktemp); curl -sS -c $j -X POST $URL/login; curl -fsS -b $j -X POST $URL/vote; rm $j; sleep 8"
+RACE = "--faults=race"
+
+
+def explored(folder, habit, broken, faults=RACE):
+    shutil.copy(Path(__file__).with_name("ticking.py"), folder)
+    (folder / "app.toml").write_text(
+        'roles.db = "postgres"\n[roles.api]\nport = 18310\nrun = "$PYTHON ticking.py"\n'
+        f'env = {{ HABIT = "{habit}", BROKEN = "{broken}" }}\n'
+    )
+    case = "POST /vote+POST /vote" if faults == RACE else "POST /vote"
+    flags = [faults, "--fail-fast", "--", "sh", "-c", LOG_IN if habit == "login" else VOTE]
+    command = [sys.executable, "-m", "crosswind", "explore", "app.toml", case, *flags]
+    code = subprocess.call(command, cwd=folder)
+    [stored] = folder.glob("reports/explorations/2*/exploration.json")
+    return code, json.loads(stored.read_text())
+
+
+@pytest.mark.parametrize("broken", ["yes", ""], ids=["bug", "twin"])
+@pytest.mark.parametrize(
+    ("habit", "faults", "table"),
+    [
+        ("other-column", RACE, "polls"),
+        pytest.param("buffer", RACE, "polls", marks=pytest.mark.long),
+        pytest.param("chance", RACE, "jobs", marks=pytest.mark.long),
+        pytest.param("login", RACE, "polls", marks=pytest.mark.long),
+        pytest.param("queue", "--faults=lose-reply", "letters", marks=pytest.mark.long),
+    ],
+)
+def test_a_habit_neither_hides_a_bug_nor_is_one(tmp_path, habit, faults, table, broken):
+    code, result = explored(tmp_path, habit, broken, faults)
+    assert [it["tables"] for it in result["findings"]] == ([[table]] if broken else [])
+    assert code == bool(broken) and result["trials"]
+
+
+@pytest.mark.long
+def test_a_column_that_both_a_timer_and_the_request_change_gives_no_pass(tmp_path):
+    _, result = explored(tmp_path, "same-column", "yes")
+    assert not result["complete"]
+    assert any("polls.votes" in it for it in [*result["gaps"], *(it["problem"] for it in result["cases"])])
