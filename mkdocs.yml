@@ -79,6 +79,7 @@ nav:
       - docs/network-faults.md
       - docs/recordings.md
       - docs/stores.md
+      - docs/controls.md
       - docs/confinement.md
       - docs/alternatives.md
       - docs/found.md

@@ -81,6 +81,8 @@ class Bench:
         self._plain = Comparison(rules, (), self.noise)
         # The names of the actions that have run, with the labels of the writes that they did not wait for.
         self._unawaited: dict[str, set[str]] = {}
+        # Those whose work went on after a poll.
+        self._queuing: set[str] = set()
         self._is_restless = False
         self.idle: list[Message] = []
         self.timed, self.late_tables, self.waited_s = Noise(), set[str](), 0.0
@@ -302,25 +304,28 @@ class Bench:
 
     def _await_work(self, action: Action, is_known: Callable[[State], bool], until_s: float) -> State:
         is_first, replied_s = action.name not in self._unawaited, time.monotonic()
-        tables = {it.table for it in self._work(self.read())}
-        # A poll that has once found a job of this action must have its turn in each new state.
-        awaits_polls = not self.rules.quiet_s and (is_first or self._goes_on)
+        unpolled, pollers = self.read(), self.traffic.background.pollers
+        tables = {it.table for it in self._work(unpolled)}
+        awaits_polls = not self.rules.quiet_s and (is_first or action.name in self._queuing)
 
         def patience(state: State) -> float:
+            nonlocal unpolled
+            self.traffic.read()
+            if not pollers.have_looked(tables, replied_s):
+                unpolled = state
             if time.monotonic() < until_s:
                 return math.inf
             if is_known(state):
                 return _POLL_S
-            if awaits_polls and self.traffic.may_find_job(tables, replied_s):
+            if awaits_polls and pollers.are_due(tables, replied_s):
                 return math.inf
             first_s = _WORKER_QUIET_S if is_first and self._workers and not self.is_asleep else _FIRST_QUIET_S
             return self.rules.quiet_s or max(first_s if is_first else 0.0, self.quiet_s)
 
         state = self.settle(patience, max(1.0, until_s - time.monotonic()), action.name)
-        self.traffic.read()
-        self.polled.setdefault(action.name, set()).update(
-            self.traffic.background.pollers.of(tables, replied_s)
-        )
+        if self._work(state) != self._work(unpolled):
+            self._queuing.add(action.name)
+        self.polled.setdefault(action.name, set()).update(pollers.of(tables, replied_s))
         jobs = (it for it in self.traffic.messages if it.source in self._workers and _may_have_written(it))
         self._unawaited.setdefault(action.name, set()).update(it.label for it in (*self.late_work(), *jobs))
         return state

@@ -42,9 +42,10 @@ def examine_late_work(bench: Bench, action: Action, start: Snapshot | None) -> b
     # The first run ends at a tick, so the second waits for a whole period.
     for _ in range(2):
         delay_s, found = arrival(SLOWEST_S)
-        if not found:
+        late &= {*map(bench.pace.kind_of, found)}
+        if not late:
             return False
-    if delay_s >= _PROMPT_S:
+    if is_slow := _PROMPT_S <= delay_s < SLOWEST_S:
         bench.awaited.add(action)
         time.sleep(delay_s / 2)
         early_s, flushed = arrival(1.2 * delay_s, is_reset=True)
@@ -52,4 +53,4 @@ def examine_late_work(bench: Bench, action: Action, start: Snapshot | None) -> b
             bench.timers |= {it.label for it in bench.late_work()}
             bench.noise.add_flushed(pattern for it in flushed for pattern in patterns_of(it))
     bench.settle(lambda _: bench.pause_s)
-    return delay_s >= _PROMPT_S
+    return is_slow

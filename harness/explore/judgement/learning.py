@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, NotJudged, Reply
-from crosswind.harness.explore.judgement.bench import Bench, Run
+from crosswind.harness.explore.judgement.bench import IDLE_S, Bench, Run
 from crosswind.harness.explore.judgement.comparison import Match
 from crosswind.harness.explore.judgement.controls import Controls, Outdated, Runs
 from crosswind.harness.explore.judgement.file_noise import of_files
@@ -228,6 +228,8 @@ class Expected:
 
     def exposure_s(self, seconds: float) -> float:
         """Return for how much of the last trial's time a timer could have made its differences."""
+        if any(timer.fits(it.fact) for timer in self._bench.timed for it in self.suspected):
+            return max(seconds, IDLE_S)
         is_late = any(it.table in self._bench.late_tables for it in self.suspected)
         return seconds if is_late else seconds - self._bench.waited_s
 

@@ -15,6 +15,7 @@ from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.replies import answered
 from crosswind.harness.explore.state import Snapshot, State
+from crosswind.harness.explore.state.noise import Noise
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.result import TRIAL_VARIABLE
 
@@ -24,11 +25,11 @@ MOST_RUNS = 11
 Shape = frozenset[tuple[str, str, str]]
 
 
-def shape_of(changes: State, rules: Rules) -> Shape:
+def shape_of(changes: State, rules: Rules, noise: Noise | None = None) -> Shape:
     """Return the kinds of these changes. Renewed times are left out, since two runs may fall into one second."""
     return frozenset(
         (it.table, it.kind, column)
-        for it in Comparison(rules, ()).view(changes)
+        for it in Comparison(rules, (), noise).view(changes)
         if it.kind != "touch"
         for column in ([path.split(".")[0] for path, _ in it.values] if it.kind == "update" else [""])
     )
@@ -83,9 +84,10 @@ class Repeats:
     def _until_limit(self, bench: Bench) -> list[Probe]:
         """Return the runs before the first that is refused or does less, as with a waiting list."""
         first, usual = runs = self._twice(bench)
+        work = shape_of(usual.changes, bench.rules, bench.noise)
         while len(runs) < MOST_RUNS:
             run = probe(bench, self._action, runs[-1].end)
-            if run.reply.status != usual.reply.status or not run.shape >= usual.shape:
+            if run.reply.status != usual.reply.status or not run.shape >= work:
                 if (control := probe(bench, self._action, self._start).reply).status != first.reply.status:
                     raise LeftOut(f"it cannot be replayed: it {answered(control)}, also after a reset")
                 break

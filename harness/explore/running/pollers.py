@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
 from crosswind.harness.scripted.at_exchange import Seen
@@ -29,6 +29,7 @@ class _Poll:
     last_s: float
     is_pending: bool = False
     has_recurred: bool = False
+    is_overdue: bool = False
 
     def names(self, tables: Iterable[str]) -> bool:
         return any(it.rpartition(".")[2].lower() in (self.words or ()) for it in tables)
@@ -54,6 +55,7 @@ class Pollers:
         is_unprompted = is_idle and at_s > self._calm_s and not it.routine
         if poll := self._polls[role].get(it.statement or label):
             poll.has_recurred |= is_unprompted and it.side == "request" and at_s > poll.first_s + 1
+            poll.is_overdue &= not (it.side == "request" and self._calm_s < poll.last_s < at_s - _JOB_S)
             # A request may send the same text as a role's start has.
             if is_unprompted or poll.has_recurred:
                 poll.last_s = at_s
@@ -72,15 +74,23 @@ class Pollers:
         self._has_looked |= now_s > self._asked_s + _FIRST_LOOK_S
         if not (tables and self._has_looked):
             return bool(tables)
+        for polls in self._fitting(tables):
+            if not any(it.is_pending or it.last_s > since_s for it in polls):
+                for it in polls:
+                    it.is_overdue = now_s > it.last_s + SLOWEST_S
+                    self._busy_s = self._busy_s if it.is_overdue else now_s + _JOB_S
+        return now_s < self._busy_s
+
+    def have_looked(self, tables: Collection[str], since_s: float) -> bool:
+        return any(it.last_s > since_s for polls in self._fitting(tables) for it in polls)
+
+    def _fitting(self, tables: Collection[str]) -> Iterator[list[_Poll]]:
+        """Yield the polls of each role that may read these tables. A script or a function hides what it reads."""
         for role, polls in self._polls.items():
-            alive = [it for it in polls.values() if it.is_pending or now_s < it.last_s + SLOWEST_S]
-            # A script or an SQL function does not show what it reads.
-            fitting = [it for it in alive if it.names(tables)] or [
+            alive = [it for it in polls.values() if not it.is_overdue]
+            yield [it for it in alive if it.names(tables)] or [
                 it for it in alive if it.words is None or role in self._workers
             ]
-            if fitting and not any(it.is_pending or it.last_s > since_s for it in fitting):
-                self._busy_s = now_s + _JOB_S
-        return now_s < self._busy_s
 
     def of(self, tables: Collection[str], since_s: float | None = None) -> set[str]:
         """Return the polls that name one of these tables: those that recur, or those that came after `since_s`."""

@@ -42,7 +42,7 @@ def vote():
     if HABIT == "queue":
         sql("insert into jobs (kind) values ('letter')")
     elif HABIT == "chance":
-        if not (BROKEN and sql("select from jobs where kind = 'tally'")):
+        if not (BROKEN and sql("select id from jobs where kind = 'tally'")):
             sql("insert into jobs (kind) values ('tally')")
         if next(numbers) % 7 == 5:
             sql("insert into jobs (kind) values ('vacuum')")
@@ -64,7 +64,9 @@ class Handler(BaseHTTPRequestHandler):
         try:
             if self.path == "/login":
                 sql("insert into sessions values (%s, now() + '8 s')", cookie := secrets.token_hex())
-            elif HABIT == "login" and not sql("select from sessions where id = %s and now() < ends", cookie):
+            elif HABIT == "login" and not sql(
+                "select id from sessions where id = %s and now() < ends", cookie
+            ):
                 status = 401
             else:
                 vote()
