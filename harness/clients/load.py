@@ -36,6 +36,8 @@ COMMANDS_EVERY_S = 0.5  # of the workload that runs beside another
 # At full speed, new connections would use up the host's ports.
 CATCH_UP_S = 0.05
 RECONNECT_S = 0.02
+# So many clients hurry around a fault; more would mostly conflict. They look so often whether it is time.
+RUSHING, RUSH_POLL_S = 4, 0.05
 
 
 class Load:
@@ -267,6 +269,7 @@ class Load:
         now_s, meter = self._now_s, self.meter if is_load else None
         due = now_s() + pace.random() * mean_s
         process = slot.number
+        may_rush = self.workload.name == self.plan.rushing and slot in self._slots[:RUSHING]
         while not stop.is_set():
             client = await self._open(slot, process)
             if client is None:
@@ -275,7 +278,9 @@ class Load:
             origin = Origin(process, load=True)
             try:
                 while True:
-                    if due > now_s() and not stop.is_set():
+                    if may_rush:
+                        due = await self._until_due_or_rush(due, stop)
+                    elif due > now_s() and not stop.is_set():
                         await self._pause(due - now_s())
                     if stop.is_set():
                         await self._last(client, slot, process)
@@ -300,6 +305,15 @@ class Load:
                             break
             finally:
                 await client.close()
+
+    async def _until_due_or_rush(self, due_s: float, stop: asyncio.Event) -> float:
+        """Wait until an operation is due, which a rush brings forward. Return when it was due."""
+        while (left_s := due_s - self._now_s()) > 0 and not stop.is_set():
+            if self._recorder.now_ns() < self._recorder.rush_until_ns:
+                await self._pause(min(left_s, RUSH_POLL_S / 10))
+                return self._now_s()
+            await self._pause(min(left_s, RUSH_POLL_S))
+        return due_s
 
     async def _pause(self, seconds: float) -> None:
         """Sleep for the given seconds, or until the load is stopped."""

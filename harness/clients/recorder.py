@@ -21,6 +21,7 @@ from crosswind.reports.stored.record import RecordError
 from crosswind.reports.stored.statements import STATEMENTS
 
 RECENT = 10_000  # invocations whose times are kept, for the current rate
+RUSH_NS = 300_000_000
 
 
 @dataclass
@@ -31,6 +32,7 @@ class Recorder:
     ops:    the operations, unless they are written to a file. length: how many were recorded
     acting: how many faults are being injected or healed right now
     faults: how many faults are active. fault_steps: how many operations the nemesis has recorded
+    rush_until_ns: until when the clients of `Plan.rushing` hurry
     counts: the number of completed client operations of each type
     outcomes: the same operations, counted by the outcome that reports show
     """
@@ -43,10 +45,15 @@ class Recorder:
     def __post_init__(self) -> None:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
+        self.rush_until_ns = 0
         self._file: HistoryFile | None = None
         self._statements: BinaryIO | None = None
         self._lock = threading.Lock()
         self._invoked_ns: deque[int] = deque(maxlen=RECENT)
+
+    def rush(self) -> None:
+        """Make some clients hurry for a moment. At their usual pace, few faults and restarts meet an open commit."""
+        self.rush_until_ns = self.now_ns() + RUSH_NS
 
     def write_to(self, path: Path) -> None:
         """Write each operation to this file as it is recorded, and keep none. Recording may then raise RecordError."""
@@ -103,6 +110,8 @@ class Recorder:
         The clients get that error instead.
         """
         self.acting += 1 if kind == "invoke" else -1
+        if (kind, value.get("action")) == ("info", "heal"):
+            self.rush()
         self.faults += {("invoke", "inject"): 1, ("info", "heal"): -1}.get((kind, value.get("action", "")), 0)
         self.fault_steps += 1
         with contextlib.suppress(RecordError):

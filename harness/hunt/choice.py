@@ -28,7 +28,6 @@ from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
-    BACKGROUND,
     HOT_KEY,
     LARGE_VALUES,
     LONG_FAULTS,
@@ -96,8 +95,6 @@ OUTAGE_SHARE = 0.8
 LARGEST_SHARE = 1 / 9
 # The share of the runs that get each of a hot key, large values and a quiet time; and one in so many has many keys.
 SHAPE_SHARE, MANY_KEYS_EVERY = 0.15, 12
-# The share of the runs of single faults that have maintenance in the background. All runs of pairs have it.
-BACKGROUND_SHARE = 0.5
 # Many keys are dear. They wait until each fault has had a turn, or until only so much time is left.
 KEYS_LAST_S = 65.0
 # So many keys reach one given slot of a thousand in 98% of the runs.
@@ -237,22 +234,25 @@ class Chooser:
         if mix.time_limit_s > most_s:
             return None
         mix = replace(self._shaped(rng, mix, most_s), seed=rng.randrange(1, 1_000_000))
-        return replace(mix, background_maintenance=self._has_background(rng, mix))
+        is_fit = mix.nemeses not in (CALM, (Maintenance.name,)) and all(
+            self._spoiled[it] < 2 for it in mix.workloads
+        )
+        return replace(mix, background_maintenance=is_fit and self._has_background(_sort(mix)))
 
-    def _has_background(self, rng: Random, mix: Mix) -> bool:
-        """Decide whether maintenance runs beside the faults of a run.
+    def _has_background(self, sort: str) -> bool:
+        """Decide whether maintenance runs beside the faults of the next run of this type.
 
-        Some runs go without, since frequent checkpoints hide the bugs of logs. So do all once it may cause a finding.
+        Every second run goes without, since frequent checkpoints hide the bugs of logs and of old versions.
+        So do all runs once maintenance may be the cause of a finding.
         """
-        if not self._space.has_background or mix.nemeses in (CALM, (Maintenance.name,)):
-            return False
         suspects = self._known.union(*(name.faults for name, _, _ in self._failed))
-        if Maintenance.name in suspects or any(self._spoiled[it] > 1 for it in mix.workloads):
+        if not self._space.has_background or Maintenance.name in suspects:
             return False
-        if mix.turns:
-            return True
-        is_first = not self._runs[_sort(mix), mix.nodes]
-        return not is_first and (self._is_due(BACKGROUND) or rng.random() < BACKGROUND_SHARE)
+        begun = self._begun(sort) - (self._uses[NO_FAULT] if sort == "deep" else 0)
+        return begun % 2 == (0 if sort == "pairs" and self._space.transactional else 1)
+
+    def _begun(self, sort: str) -> int:
+        return sum(runs for (it, _), runs in self._runs.items() if it == sort)
 
     def _calm(self, rng: Random, nodes: int) -> Mix:
         return Mix(self._shared(rng, CALM, nodes), CALM, nodes, 1, CALM_S, *CONTENTION)
@@ -287,7 +287,7 @@ class Chooser:
 
         While some faults are untried, broad runs and runs of pairs alternate. Deep runs go in parallel with them.
         """
-        begun = {sort: sum(n for (it, _), n in self._runs.items() if it == sort) for sort in SHARES}
+        begun = {sort: self._begun(sort) for sort in SHARES}
         begun["pairs"] *= 1 + self._spoiled[ALL_PAIRS]
         # Runs without faults are short, and a deep run that has found something earns another.
         begun["deep"] = sum(n for (fault, _), n in self._led.items() if fault != NO_FAULT) - self._deep_finds
@@ -389,7 +389,8 @@ class Chooser:
             for fault, count in possible
             if count == nodes
         }
-        for pair in self._pair_chooser.in_order(rng, fitting[nodes], nodes, weights):
+        at_commits = bool(self._space.transactional) and self._begun("pairs") % 2 == 0
+        for pair in self._pair_chooser.in_order(rng, fitting[nodes], nodes, weights, at_commits=at_commits):
             # More are planned than are likely to fit, since the next run takes those that had no turn.
             if round_s > 1.5 * room_s or len(turns) >= max(1, 2 * MOST_KINDS >> self._spoiled[ALL_PAIRS]):
                 break

@@ -42,7 +42,13 @@ class PairChooser:
             self._tries.subtract({*outcome.attempt.mix.turns} - begun)
 
     def in_order(
-        self, rng: Random, pairs: Sequence[Pair], nodes: int, weights: Mapping[str, float]
+        self,
+        rng: Random,
+        pairs: Sequence[Pair],
+        nodes: int,
+        weights: Mapping[str, float],
+        *,
+        at_commits: bool = False,
     ) -> Iterator[Pair]:
         """Yield one variant of each pair of faults, least tried first. Once yielded, a pair is sorted as if tried.
 
@@ -51,6 +57,8 @@ class PairChooser:
         in this way.
         A crashed node must then recover while the other fault is active, which never happens in everyday use.
         A partitioned node must notice that it is no longer the leader while the other fault is active.
+
+        at_commits: prefer a crash while a node is away. The commits that this node has left open must survive it
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
         does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
@@ -65,19 +73,7 @@ class PairChooser:
                 tries.update(dict.fromkeys(kin[pair], self._tries[str(pair)]))
         drawn = {it: rng.expovariate(weights[it.first] * weights[it.second] + 1e-9) for it in pairs}
         named = {it for it in pairs if any(_is_way_of(it, asked) for asked in self._space.asked_pairs)}
-        urgent = {
-            it for it in pairs if (it.when, it.on) == (DURING, SAME) and _is_crash_or_cut(does[it.second])
-        }
-        # A commit stays open while one node is away, and must survive the crash of another.
-        if self._space.transactional:
-            urgent |= {
-                it
-                for it in pairs
-                if (it.when, it.on) == (DURING, OTHERS)
-                and does[it.first].deposes
-                and does[it.second].outage
-                and _is_crash_or_cut(does[it.second])
-            }
+        urgent = {it for it in pairs if self._is_urgent(it, does, at_commits=at_commits)}
         heaviest = {
             sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
         }
@@ -94,6 +90,15 @@ class PairChooser:
             yield (pair := min(fresh or left, key=lambda it: ([tries[key] for key in kin[it]], drawn[it])))
             tries.update(kin[pair])
             left = [it for it in left if it != pair and (it in named or it[:2] != pair[:2])]
+
+    def _is_urgent(self, pair: Pair, does: Mapping[str, Does], *, at_commits: bool) -> bool:
+        first, second = does[pair.first], does[pair.second]
+        if pair.when != DURING or not _is_crash_or_cut(second):
+            return False
+        if at_commits:
+            return first.deposes and second.outage and (pair.on == OTHERS or not first.outage)
+        # Without replicas, no node takes over from one that is cut off.
+        return pair.on == SAME and (self._space.system.has_replicas or (second.outage and not first.deposes))
 
 
 def _is_way_of(way: Pair, asked: Pair) -> bool:

@@ -39,7 +39,7 @@ from crosswind.reports.hunt.journal import (
 from crosswind.reports.hunt.names import NO_FAULT, harms
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import FAULT, WORKLOAD, Kind, LoadError, is_own, load, name_of
-from crosswind.workloads import TRANSACTIONAL, WORKLOADS
+from crosswind.workloads import MULTI_KEY, TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.deleting import Deleting
 
 # These hit parts that no user's system has, or need the orchestrator's own network.
@@ -213,7 +213,7 @@ class Space:
     @property
     def transactional(self) -> list[str]:
         """Return the workloads with transactions over several keys. Those that show the most come first."""
-        return [it for it in ("txn", "rw-register", "bank", "phantom") if it in self.workloads]
+        return [it for it in MULTI_KEY if it in self.workloads]
 
     @cached_property
     def has_background(self) -> bool:

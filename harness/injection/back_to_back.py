@@ -65,6 +65,8 @@ APPROACH_S = 3.0
 # Beside the wait for a failover: a restart, or the timeout of a client's request.
 SLACK_S = 1.0
 LEADER_POLL_S = 0.1
+# Clients that hurry around faults get this head start.
+RUN_UP_S = 0.12
 _SHORTEST_S = 0.001
 # Faults that need one of these can keep a system from serving.
 _OUTAGES = frozenset({"kill", "pause", "cut", "members", "throttle", "user-code"})
@@ -111,6 +113,7 @@ class BackToBack(Injector):
         self._has_limit, self._may_skip = plan.has_time_limit, plan.may_skip
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
+        self._rushes = bool(plan.rushing)
         self._has_replicas = plan.subject.has_replicas
         self._visits: Counter[tuple[str, str]] = Counter()  # {(pair, node): how often it was chosen}
         self._series: dict[str, Iterator[Step]] = {}
@@ -366,6 +369,9 @@ class BackToBack(Injector):
             step = replace(next(series), number=step.number, when="", follows=step.follows)
         if node and is_aimed(fault):
             step, self._aims[step.number] = narrowed(step, fault, leads=leads), node
+        if self._rushes and not self._away and (step.follows is None or step.follows.when == DURING):
+            self._recorder.rush()
+            await asyncio.sleep(RUN_UP_S)
         if adaptive and not await adaptive.approach(
             self._cluster, self._aimed_step(step), self._serves, approach_s
         ):

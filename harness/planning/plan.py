@@ -39,7 +39,7 @@ from crosswind.nemesis.schedule import Schedule, ScheduleError, read
 from crosswind.system import ORCHESTRATOR
 from crosswind.system.loading import CHECK, FAULT, LoadError, Reference, instance, is_own, load, name_of
 from crosswind.system.sql import variations
-from crosswind.workloads import TRANSACTIONAL, WORKLOADS
+from crosswind.workloads import MULTI_KEY, TRANSACTIONAL, WORKLOADS
 from crosswind.workloads.padding import LEAST_BYTES
 from crosswind.workloads.workload import Shape
 
@@ -231,6 +231,11 @@ class Plan:
         ):
             if not least <= value <= most:
                 raise PlanError(f"--{name}={_text(value)}: expected a number from {least} to {most}")
+
+    @property
+    def rushing(self) -> str:
+        """Return the workload whose clients hurry around each fault, or "". A fixed rate is kept as it is."""
+        return next((it for it in MULTI_KEY if it in self.workloads), "") if self.rate == AUTO_RATE else ""
 
     def _check_shape(self) -> None:
         if self.background_maintenance and not self.subject.background_actions:

@@ -481,7 +481,7 @@ def test_runs_with_faults_have_transactions_over_several_keys_and_maintenance_be
     ]
     for mix in runs:
         assert ("bank" if mix.keys == 1 else "txn") in mix.workloads
-        assert mix.background_maintenance or not mix.turns
+    assert [it.background_maintenance for it in runs if it.turns][:2] == [True, False]
     assert {it.background_maintenance for it in runs if not it.turns} == {True, False}
     assert {Pair.parse(word).on for it in runs for word in it.turns} >= {"same", "others"}
 
