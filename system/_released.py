@@ -1,4 +1,4 @@
-"""Functions that earlier releases offered. crosswind/_moved.py redirects their old names to this module.
+"""Names that earlier releases offered. crosswind/_moved.py redirects their old names to this module.
 
 Crosswind itself uses a `Description` instead.
 """
@@ -8,6 +8,12 @@ from __future__ import annotations
 from typing import Any
 
 from crosswind.system.description import Description
+
+APPEND = """
+INSERT INTO lists VALUES (%s, ARRAY[%s::bigint])
+ON CONFLICT (key) DO UPDATE SET elements = lists.elements || excluded.elements
+"""
+WRITE = "INSERT INTO registers VALUES (%s, %s) ON CONFLICT (key) DO UPDATE SET value = excluded.value"
 
 
 def parts_of(system: Any) -> dict[str, Any]:

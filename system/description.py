@@ -96,7 +96,10 @@ class Description:
             return system
         said = {name: value for name in KNOWN if (value := getattr(system, name, None)) is not None}
         if _is_sql(said.get("Client")):
-            said.setdefault("maintenance", (*SCHEMA_CHANGES,))
+            # An included system does not list them, since a user's subclass may have a client without them.
+            is_included = _kind(system).__module__.startswith("crosswind.system.")
+            if is_included or "maintenance" not in said:
+                said["maintenance"] = (*said.get("maintenance", ()), *SCHEMA_CHANGES)
         has_parts = said.keys().isdisjoint(("start", "compose", "nodes"))
         roles = said["roles"] if has_parts and isinstance(said.get("roles"), Mapping) else {}
         return cls(system, {role: cls.of(_ready_made(part)) for role, part in roles.items()}, **said)
@@ -216,7 +219,7 @@ def is_package(name: str) -> bool:
 
 
 def _is_sql(client: object) -> bool:
-    return isinstance(client, type) and issubclass(client, SqlClient)
+    return isinstance(client, type) and issubclass(client, SqlClient) and client._is_managed
 
 
 def _ready_made(role: object) -> object:

@@ -11,11 +11,15 @@ Jepsen found both failures in version 12.1.2 (https://jepsen.io/blog/2026-03-16-
 from __future__ import annotations
 
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
 from crosswind.system.interface import Fail, Network, Node, Start, System
 from crosswind.system.libraries import library
+from crosswind.system.sql.connection import level_of
+from crosswind.system.sql.included import IncludedClient
+from crosswind.system.sql.tables import Schema, Table
 
 SERVER = shutil.which("mariadbd") or "/usr/sbin/mariadbd"
 PROVIDER = "/usr/lib/galera/libgalera_smm.so"
@@ -52,6 +56,10 @@ REFUSALS = (1020, 1047, 1205)
 # A conflict. From a statement that commits, it may also mean that the node lost its connection to the group while it
 # replicated the transaction (wsrep-lib, transaction::certify_commit). Then the others may have committed it.
 DEADLOCK = 1213
+SCHEMA = Schema(
+    lists=(Table("lists", secondary="", value="elements", appended="CONCAT_WS(',', elements, %s)"),),
+    elements=Table("elements", key="element", secondary="", value=""),
+)
 
 
 class Galera(System):
@@ -96,14 +104,26 @@ class Galera(System):
             cursor.execute("OPTIMIZE TABLE lists, elements")
             return any(row[-1] == "OK" for row in cursor)
 
-    class Client:
+    class Client(IncludedClient):
+        dialect = "mysql"
+        isolation = "repeatable read"
+        _sql_schema = SCHEMA
+        _newer_operations = (
+            *IncludedClient._newer_operations,
+            *("read", "write", "delete", "register_txn", "transfer", "balances"),
+        )
+
         def __init__(self, node: Node, nodes: Sequence[Node]) -> None:
-            self.db = connect(node)
+            self.db = self.connect(node, nodes) if self._is_managed else connect(node)
             self.commits = True  # whether a statement commits: each does, except between BEGIN and COMMIT
+            # By default, the server's own setting decides.
+            if self._is_managed and self.isolation != Galera.Client.isolation:
+                self.execute(self._dialect.session.format(level=level_of(self.isolation).upper()))
 
-        def close(self) -> None:
-            self.db.close()
+        def connect(self, node: Node, nodes: Sequence[Node]) -> Any:
+            return connect(node)
 
+        # The rest keeps what users' subclasses call and override.
         def sql(self, statement: str, *values: object) -> list[Any]:
             """Run a statement, and return the first column of its result.
 
@@ -119,33 +139,28 @@ class Galera(System):
                 raise
 
         def append(self, key: str, element: int) -> int:
-            update = "elements = CONCAT_WS(',', elements, VALUES(elements))"
-            self.sql(f"INSERT INTO lists VALUES (%s, %s) ON DUPLICATE KEY UPDATE {update}", key, element)
+            super().append(key, element)
             return element
 
         def read_list(self, key: str) -> Any:
-            found = self.sql("SELECT elements FROM lists WHERE id = %s", key)
-            return found[0].split(",") if found else []
+            found = self._varied.get(SCHEMA.lists[0], key)
+            return found.split(",") if found else []
 
-        def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
+        def _send_sql(self, statement: str, *values: object) -> list[Any]:
+            if self._is_managed:
+                return self.execute(statement, *values)
+            return [(it,) for it in self.sql(statement, *values)]
+
+        def _sql_transaction(self) -> Any:
+            return self.transaction() if self._is_managed else self._transaction_by_sql()
+
+        @contextmanager
+        def _transaction_by_sql(self) -> Iterator[None]:
             self.commits = False
             self.sql("BEGIN")
-            done = [
-                [f, key, self.append(key, element) if f == "append" else self.read_list(key)]
-                for f, key, element in operations
-            ]
+            yield
             self.commits = True
             self.sql("COMMIT")
-            return done
-
-        def add(self, element: int) -> None:
-            self.sql("INSERT INTO elements VALUES (%s)", element)
-
-        def remove(self, element: int) -> None:
-            self.sql("DELETE FROM elements WHERE element = %s", element)
-
-        def members(self) -> list[int]:
-            return self.sql("SELECT element FROM elements")
 
 
 class NoFlush(Galera):

@@ -42,7 +42,7 @@ class SqlConnection:
                 raise ConnectionError(_describe(error)) from error
             raise
         if self._dialect.session:
-            self.execute(self._dialect.session.format(level=self.level().upper()))
+            self.execute(self._dialect.session.format(level=level_of(self.isolation).upper()))
 
     def connect(self, node: Node, nodes: Sequence[Node], /) -> Any:
         """Open and return a DB-API connection, usually to `node`."""
@@ -50,9 +50,6 @@ class SqlConnection:
 
     def close(self) -> None:
         self.db.close()
-
-    def level(self) -> str:
-        return level_of(self.isolation)
 
     @property
     def _dialect(self) -> Dialect:
@@ -88,7 +85,7 @@ class SqlConnection:
         """Run the block's statements in one transaction, at the class's isolation level."""
         self._in_transaction = True
         try:
-            self.execute(self._dialect.begin.format(level=self.level().upper()))
+            self.execute(self._dialect.begin.format(level=level_of(self.isolation).upper()))
             yield
         except BaseException:
             with contextlib.suppress(Fail):
@@ -98,10 +95,12 @@ class SqlConnection:
             self._in_transaction = False
         self.execute("COMMIT")
 
-    def _changes(self, statement: str, *values: object) -> bool:
-        """Run a statement, and return whether it has changed a row."""
-        self.execute(statement, *values)
-        return self._changed > 0
+    # The workloads use the next two, since a subclass of an included client may have an `execute` of another kind.
+    def _send_sql(self, statement: str, *values: object) -> list[Any]:
+        return self.execute(statement, *values)
+
+    def _sql_transaction(self) -> contextlib.AbstractContextManager[object]:
+        return self.transaction()
 
     def _note(self, text: str) -> None:
         if self.statements is not None:

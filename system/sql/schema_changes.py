@@ -7,13 +7,14 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from crosswind.system.interface import Fail, Node
-from crosswind.system.sql.client import ACCOUNTS, SCHEMA, SqlClient
+from crosswind.system.sql.client import SqlClient
 from crosswind.system.sql.connection import UnsupportedSqlError
 from crosswind.system.sql.dialects import DIALECTS, Dialect
+from crosswind.system.sql.tables import Table
 
 # {action: its statements}. The first that succeeds ends the action, so an index or column is added and dropped in turn.
 SCHEMA_CHANGES: dict[str, Callable[[Dialect], tuple[str, ...]]] = {
-    "change_index": lambda dialect: ("CREATE INDEX {table}_extra ON {table} (sk, id)", dialect.drop_index),
+    "change_index": lambda dialect: ("CREATE INDEX {table}_extra ON {table} ({keys})", dialect.drop_index),
     "change_column": lambda _: (
         "ALTER TABLE {table} ADD COLUMN extra BIGINT",
         "ALTER TABLE {table} DROP COLUMN extra",
@@ -29,12 +30,14 @@ def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequenc
         # All later statements on a table queue up behind a change that waits for its lock.
         with contextlib.suppress(Fail, UnsupportedSqlError):
             client.execute(dialect.lock_timeout)
-        table = next((it for it in rng.sample([*SCHEMA], len(SCHEMA)) if _is_used(client, it)), None)
+        tables = [*kind._sql_schema]
+        table = next((it for it in rng.sample(tables, len(tables)) if _is_used(client, it)), None)
         if table is None:
             raise Fail("no table is in use")
+        keys = ", ".join(filter(None, (table.secondary, table.key)))
         for template in SCHEMA_CHANGES[action](dialect):
             try:
-                client.execute(statement := template.format(table=table))
+                client.execute(statement := template.format(table=table, keys=keys))
             except (Fail, ConnectionError, UnsupportedSqlError) as error:
                 errors.append(str(error.__cause__))
             else:
@@ -42,7 +45,7 @@ def change_schema(kind: type[SqlClient], action: str, node: Node, nodes: Sequenc
     raise Fail("; ".join(errors))
 
 
-def _is_used(client: SqlClient, table: str) -> bool:
-    if table == ACCOUNTS:
+def _is_used(client: SqlClient, table: Table) -> bool:
+    if table == client._sql_schema.accounts:
         return len({*client.balances().values()}) > 1
-    return bool(client.execute(f"SELECT id FROM {table} LIMIT 1"))
+    return bool(client.execute(f"SELECT 1 FROM {table} LIMIT 1"))

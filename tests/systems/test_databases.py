@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.systems, pytest.mark.usefixtures("hosts")]
 CALM = {"rate": 20, "concurrency": 6}
 BUSY = {"rate": 200, "time_limit_s": 5}
 ALONE = {"nodes": 1, "time_limit_s": 5}
+ALL_SQL = "register+append+set+counter+bank+txn+rw-register+phantom"
 # (system, workload, nemesis, options, the anomaly that must show, or None for a pass)
 QUICK = [
     ("postgres", "txn", "power-off", BUSY | ALONE, None),
@@ -29,6 +30,9 @@ LONG = [
     ("postgres", "txn", "power-off,partition", {}, None),
     ("postgres", "rw-register", "kill", ALONE, None),
     ("postgres:RepeatableRead", "rw-register", "none", {"rate": 1000, **ALONE}, "G2-item"),
+    ("postgres", ALL_SQL, "kill,maintenance", {"nodes": 1, "back_to_back": True}, None),
+    ("postgres:RepeatableRead", "phantom", "none", {"rate": 300, **ALONE}, "G2"),
+    ("galera:SyncWait", ALL_SQL, "maintenance", {"nodes": 1, "consistency": "read-committed"}, None),
     ("postgres", "bank", "kill", ALONE, None),
     ("postgres:Failover", "set", "partition", CALM, "lost-element"),
     ("galera", "set", "power-off", CALM, None),

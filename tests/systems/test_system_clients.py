@@ -167,15 +167,20 @@ def test_an_error_is_never_a_success(system, answer, outcome):
     ],
 )
 def test_a_galera_deadlock_leaves_a_commit_in_doubt(operation, argument, at, code, outcome, monkeypatch):
-    def execute(statement, values):
+    def execute(statement, values=()):
         if statement.startswith(at):
             raise OSError(code, "no")
 
     db = MagicMock(OperationalError=OSError)
     db.cursor().__enter__().execute = execute
     monkeypatch.setattr(galera, "connect", lambda node: db)
-    with pytest.raises(outcome):
-        getattr(galera.Galera.Client(None, ()), operation)(argument)
+    db.cursor().execute = execute
+    for client in (
+        galera.Galera.Client,
+        type("Extended", (galera.Galera.Client,), {"own": lambda self: None}),
+    ):
+        with pytest.raises(outcome):
+            getattr(client(None, ()), operation)(argument)
 
 
 def test_a_redis_client_names_the_master_that_it_was_sent_to():
