@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -39,6 +39,9 @@ bench-recall: setup ## hunt known bugs in published versions of etcd, NATS and P
 
 bench-raft-store: setup ## hunt ten bugs in a store on hashicorp/raft (needs Go; up to 40 minutes)
 	$(BIN)/python -m benchmarks.raft_store $(BENCH)
+
+bench-sharded-store: setup ## hunt eight bugs in a sharded store with two-phase commit (up to 18 minutes)
+	$(BIN)/python -m benchmarks.sharded_store $(BENCH)
 
 bench-checkers: setup ## measure how fast histories are judged, beside Porcupine (needs Go)
 	$(BIN)/python -m benchmarks.checkers $(BENCH)

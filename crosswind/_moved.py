@@ -161,6 +161,7 @@ MOVED = {
     "clusters.user.layout:has_leaders": "system._released:has_leaders",
     "clusters.user.layout:parts_of": "system._released:parts_of",
     "harness.planning.network:external_roles": "system._released:external_roles",
+    **{f"system.postgres:{it}": f"system._released:{it}" for it in ("APPEND", "WRITE")},
     "harness.planning.network:is_local": "system._released:is_local",
     "harness.adapters.system:lacks": "system.description:lacks",
     "clusters.user.backends.local:EMPTY": "clusters.user.members:EMPTY",

@@ -37,9 +37,9 @@ _ALL: tuple[type[Workload], ...] = (
 
 # One object serves one run: WORKLOADS[name]() makes it.
 WORKLOADS: dict[str, type[Workload]] = {workload.name: workload for workload in _ALL}
-# Those that take --consistency.
 # These have transactions over several keys. Those that show the most come first.
 MULTI_KEY = ("txn", "rw-register", "bank", "phantom")
+# Those that take --consistency.
 TRANSACTIONAL = frozenset(
     name for name, workload in WORKLOADS.items() if issubclass(workload, Transactions | Phantoms)
 )

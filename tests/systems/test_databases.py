@@ -30,7 +30,7 @@ LONG = [
     ("postgres", "txn", "power-off,partition", {}, None),
     ("postgres", "rw-register", "kill", ALONE, None),
     ("postgres:RepeatableRead", "rw-register", "none", {"rate": 1000, **ALONE}, "G2-item"),
-    ("postgres", ALL_SQL, "kill,maintenance", {"nodes": 1, "back_to_back": True}, None),
+    ("postgres", ALL_SQL, "kill,maintenance", {"nodes": 1, "back_to_back": True, "time_limit_s": 30}, None),
     ("postgres:RepeatableRead", "phantom", "none", {"rate": 300, **ALONE}, "G2"),
     ("galera:SyncWait", ALL_SQL, "maintenance", {"nodes": 1, "consistency": "read-committed"}, None),
     ("postgres", "bank", "kill", ALONE, None),

@@ -3,6 +3,7 @@
 import contextlib
 from dataclasses import replace
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -81,7 +82,8 @@ def hunted(model, earlier=(), **given):
     with contextlib.closing(Journal(Path.cwd())) as journal, processes(1) as executor:
         journal.append(options)
         hunt = Hunt(Space(options), journal, Sources("."), earlier, clock=lambda: now[0])
-        drive(hunt, work, *executor)
+        with mock.patch.object(hunt, "report"):  # a page after each run would take most of the time
+            drive(hunt, work, *executor)
     hunt.check_started()
     return hunt.report(complete=True)
 
