@@ -177,12 +177,22 @@ class Supervisor(Tapping, ProcessVerbs):
         steps:  the result of Gate.report
         lifted: whether requests are no longer held, because of a fault
         armed:  whether a fault is still waiting for the exchange that triggers it
+        pushes: the result of Pushes.report
         """
         for step in [number] if isinstance(number, int) else number or ():
             self._gate.release(step, keep_reply=keep_reply)
         is_quiet = await self._gate.rest(wait_s, 0.5)
         steps, taps = self._gate.report(), self._taps
-        return {"quiet": is_quiet, "steps": steps, "lifted": taps.gate is None, "armed": bool(taps.armed)}
+        return {
+            "quiet": is_quiet,
+            "steps": steps,
+            "lifted": taps.gate is None,
+            "armed": bool(taps.armed),
+            "pushes": self._gate.pushes.report(),
+        }
+
+    async def steer_pushes(self, action: str, node: str) -> None:
+        await self._gate.steer(action, node)
 
     async def free_steps(self) -> dict[str, Any]:
         """Stop holding requests, and restore the links' delays. Return {"since": the log's next index}."""

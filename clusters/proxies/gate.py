@@ -18,6 +18,7 @@ from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.exchanges import sql
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import PROTOCOLS, CannotAsk, LockWaits, is_deadlock, may_block
+from crosswind.clusters.proxies.pushes import Pushes
 from crosswind.clusters.proxies.taps import Tap, Taps
 
 # After this time without a reply, a database is asked whether the statement waits for a lock.
@@ -70,6 +71,7 @@ class Gate:
         self._requests: dict[Exchange, _Request] = {}
         self._in_transaction: set[Tap] = set()
         self._events, self._stirred = 0, asyncio.Event()
+        self.pushes = Pushes()
         for tap in taps.open:
             if (asked := tap.asked) and not asked.outcome and may_block(asked):
                 self._requests[asked] = _Request(tap, asked, False, "sent")
@@ -85,23 +87,39 @@ class Gate:
                 if is_step or (exchange.protocol in PROTOCOLS and not exchange.one_way):
                     state, content = "held" if is_step else "sent", hash((tap.link[1], exchange.request))
                     self._requests[exchange] = _Request(tap, exchange, is_step, state, content)
+            elif self._is_push(tap, exchange) and self.pushes.arrive(tap, exchange, pieces):
+                continue
             elif (request := self._requests.get(exchange)) and request.state in ("sent", "waits"):
                 # Otherwise one COMMIT would set two actors going.
                 is_kept = request.is_step and (request.keeps_reply or request.state == "waits")
                 request.state = "answered" if is_kept else "done"
 
     def holds(self, piece: Piece) -> bool:
+        if piece.side == "reply" and self.pushes.holds(piece.exchange):
+            return True
         request = self._requests.get(piece.exchange)
         return request is not None and request.state == ("held" if piece.side == "request" else "answered")
 
     def leave(self, tap: Tap) -> None:
         """Stop holding a connection that has ended, or that a fault has hit."""
         self._stir()
+        self.pushes.held.pop(tap, None)
         for request in self._requests.values():
             if request.tap is tap:
                 if request.state in ("held", "answered") and not tap.is_hit:
                     request.doubt = GAVE_UP
                 request.state = "done"
+
+    def _is_push(self, tap: Tap, exchange: Exchange) -> bool:
+        """Tell whether a reply is a job for an idle worker, or a pushed message that no reply has to wait behind."""
+        if request := self._requests.get(exchange):
+            return not request.is_step and request.state == "waits" and exchange.outcome == "ok"
+        return exchange.outcome == "pushed" and not (exchange.routine or self._awaits_reply(tap))
+
+    def _awaits_reply(self, tap: Tap) -> bool:
+        if not (asked := tap.asked) or asked.outcome or asked.one_way or tap.is_withdrawn:
+            return False
+        return asked not in self._requests or self._requests[asked].state != "held"
 
     def _is_step(self, tap: Tap, exchange: Exchange) -> bool:
         name = exchange.name or ""
@@ -133,6 +151,28 @@ class Gate:
                 request.state = "done"
             request.tap.go_on()
 
+    async def steer(self, action: str, node: str) -> None:
+        """Delay what servers push, or end that.
+
+        action: "catch" holds the pushes that come from now on, and "pass" does not. "withdraw" takes the workers'
+            blocking reads back from the server `node`. "deliver" ends both delays for the caller `node`
+        """
+        self.pushes.catches = action == "catch"
+        if action == "withdraw":
+            for it in [it for it in self._requests.values() if it.state == "waits" and not it.is_step]:
+                if it.tap.link[1] == node:
+                    await self.pushes.withdraw(it.tap, it.exchange, self._servers[node])
+        elif action == "deliver":
+            self._deliver([it for it in self.pushes.held if it.link[0] == node])
+
+    def _deliver(self, taps: list[Tap]) -> None:
+        for tap in taps:
+            exchange = self.pushes.held.pop(tap)
+            if request := self._requests.get(exchange):
+                request.state = "done" if exchange.outcome else "sent"
+            tap.ask_again()
+            tap.go_on()
+
     async def rest(self, wait_s: float, limit_s: float) -> bool:
         """Wait up to `wait_s` for traffic, and then until all threads and connections are idle.
 
@@ -142,7 +182,11 @@ class Gate:
             await self._nap(wait_s)
         began_s = time.monotonic()
         while time.monotonic() < began_s + limit_s and self._taps.gate is self:
-            events, databases = self._events, self._databases()
+            # A reply cannot overtake a push on its connection.
+            self._deliver([*filter(self._awaits_reply, self.pushes.held)])
+            # A database may push after it has replied, so one that has a listener is watched.
+            events = self._events
+            databases = self._databases() - {it.link[1] for it in self._taps.open if it.listens}
             if await self._is_answered() and (before := self._activity(databases)) is not None:
                 for _ in range(4):  # read what those threads sent before they slept
                     await asyncio.sleep(0)
@@ -179,7 +223,7 @@ class Gate:
 
         Requests that were already known to be blocked are checked last.
         """
-        databases, behind = self._databases(), set[Tap]()
+        databases, behind = self._databases(), {*self.pushes.held}
         due = []
         for request in self._requests.values():
             if request.state != "done" and request.tap not in behind:
@@ -227,13 +271,17 @@ def _autocommits(exchange: Exchange) -> bool:
     return not (is_open or (exchange.name or "").startswith(("COMMIT", "ROLLBACK")))
 
 
+def _calls_function(exchange: Exchange) -> bool:
+    return exchange.title.startswith(("CALL", "DO")) or sql.calls_own_function(exchange.request)
+
+
 def _reads_too(exchange: Exchange) -> bool:
     """Return whether a write may depend on rows that it does not lock.
 
     It may if it contains a query, calls a function, or consists of several statements.
     """
     name = exchange.name or ""
-    if ", " in name or name.startswith(("MERGE", "CALL", "DO")) or sql.calls_own_function(exchange.request):
+    if ", " in name or name.startswith("MERGE") or _calls_function(exchange):
         return True
     return not name.startswith("SELECT") and _READS_ROWS.search(exchange.request) is not None
 
@@ -250,6 +298,7 @@ def _facts(request: _Request) -> Facts:
             if exchange.protocol in PROTOCOLS
             else not name.startswith("GET")
         )
+    is_sql = exchange.protocol in ("postgres", "mysql") and not name.startswith(("COMMIT", "ROLLBACK"))
     return {
         "number": exchange.number,
         "connection": id(request.tap),
@@ -266,8 +315,9 @@ def _facts(request: _Request) -> Facts:
         "touches": [*map(hash, itertools.islice(touches, 32))],
         "writes": writes,
         "harmless": exchange.harmless,
-        "autocommits": (autocommits := _autocommits(exchange)),
-        "is_compound": autocommits and _reads_too(exchange),
+        "autocommits": _autocommits(exchange),
+        "is_compound": is_sql and _reads_too(exchange),
+        "calls_function": is_sql and _calls_function(exchange),
         "deadlock": is_deadlock(exchange),
         "doubt": request.doubt,
     }

@@ -79,6 +79,22 @@ class LockWaits:
             self.close()
             raise CannotAsk from None
 
+    async def unblock(self, address: str, opening: Sequence[Exchange]) -> bool:
+        """End the blocking read of the Redis client at this address, as its timeout would. Return False if refused."""
+        try:
+            async with asyncio.timeout(_ANSWER_S):
+                await self._connect()
+                for login in (it for it in opening if it.name in ("AUTH", "HELLO")):
+                    await self._ask(login.request)
+                clients = await self._ask(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
+                if not (found := re.search(rb"\bid=(\d+) addr=%b " % re.escape(address.encode()), clients)):
+                    return False
+                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (len(found[1]), found[1])
+                return (await self._ask(command)).startswith(b":")
+        except (OSError, EOFError):
+            self.close()
+            return False
+
     def close(self) -> None:
         if self._streams:
             self._streams[1].close()

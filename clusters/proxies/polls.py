@@ -40,3 +40,29 @@ class Polls:
         elif not entry["routine"]:
             seen.clear()
         return is_repeat and entry["harmless"]
+
+
+class Changes(Polls):
+    """Takes every message for a repeat, except a poll's new answer and the next two requests of that poll.
+
+    A wait loop ends with a new answer, so these requests may come from the code after the loop.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        # {caller: {request: its last answer, and how many more requests count}}
+        self._answers: dict[str, dict[int, tuple[int, int]]] = defaultdict(dict)
+
+    def is_repeat(self, entry: Mapping[str, Any]) -> bool:
+        answers, content = self._answers[entry["source"]], entry["content"]
+        if entry["side"] == "request" and not entry.get("one_way"):
+            self._asked[entry["number"]] = content
+            return answers.get(content, (0, 0))[1] <= 0
+        asked = self._asked.pop(entry["number"], content)
+        if not entry["harmless"]:
+            if not entry["routine"]:
+                answers.clear()
+            return True
+        last, left = answers.get(asked, (content, 0))
+        answers[asked] = content, left - 1 if content == last else 2
+        return content == last

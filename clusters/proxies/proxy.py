@@ -100,6 +100,7 @@ class Connection:
     @tap.setter
     def tap(self, tap: Tap) -> None:
         self._tap, tap.caller_port = tap, lambda: int(self._client.getpeername()[1])
+        tap.own_address = lambda: "{}:{}".format(*self._server.getsockname()) if self._server else ""
 
     def _flow(self, link: Link, source: socket.socket, side: Side) -> Flow:
         flow: Flow = Flow(

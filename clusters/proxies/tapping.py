@@ -7,10 +7,11 @@ import time
 from collections.abc import Callable
 from functools import partial
 from random import Random
+from typing import Literal
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.proxies.network import CUT_SEEN_WITHIN_S
-from crosswind.clusters.proxies.polls import Polls
+from crosswind.clusters.proxies.polls import Changes, Polls
 from crosswind.clusters.proxies.taps import LATE_S, Fate, Losing, Taps, Trap
 
 
@@ -85,7 +86,7 @@ class Tapping:
         at: str,
         exact: bool,
         nth: int,
-        distinct: bool = False,
+        distinct: bool | Literal["changed"] = False,
         before: bool = False,
         after: int | None = None,
         late_s: float = LATE_S,
@@ -96,7 +97,7 @@ class Tapping:
         """
         number = len(self._traps)
         trap = Trap(kind, {(a, b) for a, b in links}, at, exact, nth, before=before, late_s=late_s)
-        trap.polls = Polls() if distinct else None
+        trap.polls = Changes() if distinct == "changed" else Polls() if distinct else None
         trap.after = None if after is None else self._traps[after]
         self._traps.append(trap)
         self._taps.armed[number] = trap

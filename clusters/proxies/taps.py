@@ -62,6 +62,8 @@ _PAGE_CHARACTERS = 200_000
 _IN_PLACE_OF: dict[Side, tuple[Fate, ...]] = {"request": ("close",), "reply": ("reset", "close")}
 # These protocols have a passing error for replies too. A loose `at` fits both sides, and means the reply.
 _ERRORS_AT_REPLIES = ("http", "http2", "grpc")
+# What Redis answers when a blocking read ends without data.
+_NO_JOB = (b"*-1\r\n", b"$-1\r\n", b"_\r\n")
 _IN_PARTS = "the message came in parts, and its start had passed before it had a name"
 
 
@@ -220,6 +222,7 @@ class Taps:
         """Remove the gate, and forward all pieces that it was holding."""
         self.gate = None
         for tap in [*self.open]:
+            tap.ask_again()
             tap.go_on()
 
     def page(self, since: int) -> list[Facts]:
@@ -348,6 +351,11 @@ class Tap:
         # These tell which socket has sent a request, and with which of its writes.
         self.caller_port: Callable[[], int] = int
         self.sent_bytes = 0
+        # The proxy's address as the server sees it, and whether the caller has subscribed to messages.
+        self.own_address: Callable[[], str] = str
+        self.listens = False
+        # Whether the server is about to end the caller's blocking read, and whether it has (pushes.py).
+        self.is_withdrawing = self.is_withdrawn = False
         self.opening: list[Exchange] = []
         self.asked: Exchange | None = None
         if taps.naming:
@@ -370,6 +378,12 @@ class Tap:
         """Apply the faults to incoming bytes. Return the bytes to forward, and what to do with the connection then."""
         if self._is_hit:
             return b"", None
+        if side == "request":
+            self.ask_again()
+        elif self.is_withdrawing:
+            self.is_withdrawing, self.is_withdrawn = False, data in _NO_JOB
+            if self.is_withdrawn:
+                return b"", None
         begins, self._asked = self._asked != (side == "request"), side == "request"
         for fate in _IN_PLACE_OF[side] if begins and self._taps.losing else ():
             if (losing := self._taps.losing.get((*self._link, fate))) and losing.loses():
@@ -385,6 +399,7 @@ class Tap:
                 self._taps.take_stack(self, piece.exchange)
         for exchange in (it.exchange for it in pieces if it.names):
             self.asked = exchange if side == "request" else self.asked
+            self.listens |= "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title
             if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:
                 self.opening.append(exchange)
         if gate := self._gate:
@@ -403,6 +418,12 @@ class Tap:
         if pieces and pieces[-1].exchange.is_buffered and not pieces[-1].label:
             self._buffered = pieces.pop()
         return pieces
+
+    def ask_again(self) -> None:
+        """Send a blocking read that was withdrawn to the server again."""
+        if self.is_withdrawn and self._wire and self.asked:
+            self._wire.send("request", self.asked.request)
+        self.is_withdrawing = self.is_withdrawn = False
 
     def let_go(self, side: Side) -> None:
         """End the hold on one direction."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Literal
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
@@ -28,7 +29,7 @@ class Traps:
         *,
         exact: bool,
         nth: int,
-        distinct: bool = False,
+        distinct: bool | Literal["changed"] = False,
         before: bool = False,
         after: int | None = None,
         late_s: float = LATE_S,
@@ -67,6 +68,10 @@ class Traps:
     async def advance(self, number: int | list[int] | None, *, keep_reply: bool, wait_s: float) -> Facts:
         """Release held requests, wait for the system to become idle, and return the state of all requests."""
         return await self._ask("advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s)
+
+    async def steer_pushes(self, action: str, node: str) -> None:
+        """Delay what servers push, or end that; see `Gate.steer`."""
+        await self._ask("steer_pushes", timeout_s=60.0, action=action, node=node)
 
     async def free_steps(self) -> int:
         """Let all requests pass again. Return the index of the log's next entry."""

@@ -109,6 +109,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="for the orders of each race (default 60s)",
     )
     add("--repeats", type=int, metavar="N", help="how many exchanges of one name to try (default 10)")
+    add(
+        "--assumed",
+        choices=("sample", "all", "none"),
+        help="which of the trials that seem to repeat others to try, in the last round (default sample)",
+    )
     add("--depth", type=int, choices=(1, 2), help="2 adds a second fault during the recovery from the first")
     add(
         "--allow-gaps",

@@ -46,7 +46,7 @@ from crosswind.harness.scripted import App, start
 from crosswind.harness.scripted.clusters import links_to_decrypt
 from crosswind.reports.exploration import judgement
 from crosswind.reports.exploration.order import RACE
-from crosswind.reports.exploration.result import RECOVER_S, TRIAL_VARIABLE, Exploration
+from crosswind.reports.exploration.result import RECOVER_S, TRIAL_VARIABLE, Exploration, Point
 from crosswind.reports.exploration.text import summary
 from crosswind.reports.secrets import Secrets, learn
 from crosswind.system.description import Description
@@ -114,6 +114,7 @@ def explore(
     judge: bool | Rules = False,
     shard: str = "",
     require_first_round: bool = False,
+    assumed: Literal["sample", "all", "none"] = "sample",
 ) -> Exploration:
     """Run a scenario without faults, and then again with each fault at each of its exchanges.
 
@@ -128,7 +129,7 @@ def explore(
     system:     what `crosswind.start` takes
     scenario:   a function of (app, key) that does one thing under this new key and asserts the result; may be async
     faults:     "all", or any of lose-request, lose-reply, close, close-idle, reset-idle, hang, crash, restart,
-                late-reply and error-reply; by default lose-reply and crash.
+                late-reply and error-reply; by default lose-reply and crash, unless `judge` is set.
                 With `check`, any of kill, power-off and io-error.
                 "race", which "all" does not include, tries the orders of the requests of `app.together`,
                 and the other faults within those of up to one switch
@@ -155,6 +156,7 @@ def explore(
                 it then gets all faults and races itself; a tuple of two scenarios is their race
     shard:      with `judge`, a fixed part of the trials, such as "2/4"
     require_first_round: with `judge`, do not pass if a limit ends the search before its likeliest trials are done
+    assumed:    which of the trials that seem to repeat others to try, in the last round: a "sample", "all" or "none"
     """
     __tracebackhide__ = True
     is_drawn, seed = seed is None, seed_of_test() if seed is None else seed
@@ -164,7 +166,7 @@ def explore(
             network=network, decrypt=decrypt, budget_s=budget_s, time_limit_s=time_limit_s, fail_fast=fail_fast,
             watch_s=_given("watch_s", watch_s), timeout_s=_given("timeout_s", timeout_s),
             late_s=_given("late_s", late_s), recover_s=_given("recover_s", recover_s),
-            jobs=jobs, shard=shard, require_first_round=require_first_round,
+            jobs=jobs, shard=shard, require_first_round=require_first_round, assumed=assumed,
         )  # fmt: skip
     except PlanError as error:
         raise error.with_traceback(None) from None
@@ -187,8 +189,10 @@ def explore(
     limits = limits_of(fail_fast, time_limit_s)
     try:
         _check_combination(options, on_disk=on_disk, is_race=is_race, has_faults=bool(others))
-        chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=is_race)
-        run = OrderedScenario(scenario, timeout_s, trial) if is_race else Scenario(scenario, timeout_s, check)
+        order = "" if others and Point.parse(trial) else trial
+        in_orders = is_race and order == trial
+        chosen = Selection(others, only, skip, repeats, trial, on_disk=on_disk, in_orders=in_orders)
+        run = OrderedScenario(scenario, timeout_s, order) if is_race else Scenario(scenario, timeout_s, check)
         described, allowed_links = local_system(system), links_of(allow_gaps)
         job_count, why_one = count_jobs(jobs), _why_one_job(described, on_disk or is_race)
         if on_disk and not Description.of(described).is_local:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 
 from crosswind.harness.explore.faults.planner import ScenarioPlanner
 from crosswind.harness.explore.faults.points import Selection
@@ -19,6 +19,7 @@ from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.loop import Search
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Round, Source
 from crosswind.harness.scripted import App
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.result import Exploration
@@ -54,13 +55,24 @@ def search_races(
     progress: Progress,
     selection: Selection,
 ) -> None:
-    """Try the orders and the selected faults within them, until a failure is confirmed."""
+    """Try the orders and the selected faults within them, until a failure is confirmed.
+
+    Then try the faults as a search without races does, which also knows first runs, later runs and timers.
+    """
     ordered, faults = OrderRunner(runner, scenario), selection if selection.has_faults else None
-    with _finishing(runner, result):
-        warm_up = ordered.warm_up(result, progress)
-        with closing(RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)) as source:
-            source.begin_with(*warm_up)
-            Search([source], options.seed, progress).run()
+    with _finishing(runner, result), ExitStack() as ending:
+        (first, trace), sources = ordered.warm_up(result, progress), list[Source]()
+        result.is_replay = selection.is_single
+        if not selection.is_single:
+            races = RaceSource(ordered, result, progress, options, faults, ends_at_failure=True)
+            sources.append(ending.enter_context(closing(races)))
+            races.begin_with(first, trace)
+            Search(sources, options.seed, progress).run(before=Round.ASSUMED)
+        if faults and not (scenario.single or result.failures):
+            planner = ending.enter_context(closing(ScenarioPlanner(runner, result, progress, 1)))
+            alone = FaultSource(runner, planner, faults, result, progress, options, Costs(runner.cluster))
+            sources.append(ending.enter_context(closing(alone)))
+        Search(sources, options.seed, progress).run()
 
 
 def find_lines(runner: Runner, scenario: Scenario, result: Exploration) -> None:

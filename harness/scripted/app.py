@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Literal, Self
 
 from crosswind.clusters.proxies.taps import LATE_S
 from crosswind.clusters.user.backends.local import SystemCluster
@@ -313,7 +313,7 @@ class App:
         at: str = "",
         exact: bool = False,
         nth: int = 1,
-        distinct: bool = False,
+        distinct: bool | Literal["changed"] = False,
         wait_s: float = 5.0,
         before: bool = False,
         after: Block | None = None,
@@ -326,7 +326,8 @@ class App:
               which hit one exchange of a caller (source) with a server (target); a value of --nemesis, at some nodes
               or between two ends; or a fault of your own
         at:   a text in the exchange or in its name. exact: its whole name. nth: which of those that match
-        distinct: whether `nth` skips the repeats of a poll that changed nothing
+        distinct: whether `nth` skips the repeats of a poll that changed nothing. With "changed", it counts only a
+                  poll's new answers, and the two requests after each
         wait_s:  how long the end of the block waits for that exchange
         before:  whether close, crash, restart or error-reply strikes at the request, so that the server does not act
         after:   another fault on one exchange. Exchanges count only once that has hit

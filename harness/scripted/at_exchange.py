@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import Literal
 
 from crosswind.clusters.proxies.taps import ALSO_BEFORE, KILLS, LATE_S, SIDES
 from crosswind.clusters.user.traps import Traps
@@ -77,7 +78,7 @@ class Aim:
     exact: bool
     nth: int
     wait_s: float
-    distinct: bool = False
+    distinct: bool | Literal["changed"] = False
     before: bool = False
     after: Block | None = None
     late_s: float = LATE_S

@@ -137,6 +137,12 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
     return _repeats(request, taken) >= 20
 
 
+def may_go_early(request: Request, taken: Sequence[Request]) -> bool:
+    """Tell whether a worker that seems to poll has yet to make this request: its first, or a new one of its round."""
+    own = [it.kind for it in taken if it.actor == request.actor]
+    return not own or not (request.slept or request.kind in own)
+
+
 def _repeats(request: Request, taken: Sequence[Request]) -> int:
     """Count how often the actor has sent a similar request since another actor last took a step.
 

@@ -4,7 +4,8 @@ A step is a request that the proxies hold (clusters/proxies/gate.py). Only one a
 belongs to the actor that ran last, whichever connection it arrives on.
 
 A reply is a separate step if it is slow. It is also a separate step if its request to Redis or PostgreSQL woke a
-worker, because the worker may act before the reply arrives.
+worker, because the worker may act before the reply arrives. A function's start and a pushed message are separate
+steps only where the order has a mark for that, so an order without marks keeps its meaning.
 
 After each step, the schedule waits until the databases have answered and all threads of the test and of the roles are
 asleep. At that point, each actor has its next step ready, has ended, or is waiting in one of these ways:
@@ -30,9 +31,26 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from crosswind.clusters.facts import Facts
-from crosswind.harness.scripted.polling import Request, function_polls, has_slept, repeated, worker_polls
+from crosswind.harness.scripted.polling import (
+    Request,
+    function_polls,
+    has_slept,
+    may_go_early,
+    repeated,
+    worker_polls,
+)
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END, Step, split_turn
+from crosswind.reports.exploration.order import (
+    AT_ONCE,
+    QUEUED,
+    SLOW,
+    SLOW_PUSH,
+    STARTS,
+    TO,
+    TO_ITS_END,
+    Step,
+    split_turn,
+)
 
 # How long an actor may be silent before the next one moves: if all threads sleep, and if it computes or is in `sleep`.
 PATIENCE_S, BUSY_S = 0.25, 10.0
@@ -59,6 +77,9 @@ class Choice:
         poll until it gives up
     is_endless: whether that polling loop had to be interrupted
     is_varied: whether most of the loop's steps differed. This is true for a throttled import, but not for a retry
+    early: the periodic workers that are not ready, since nothing has changed for them, but that could take a step
+    overtakers: if the step has started its function, the actors that could go before its first request
+    delays: which of the marks SLOW_PUSH and QUEUED fit the step
     """
 
     actor: str
@@ -72,6 +93,9 @@ class Choice:
     polls: list[str] = field(default_factory=list)
     is_endless: bool = False
     is_varied: bool = False
+    early: tuple[str, ...] = ()
+    overtakers: tuple[str, ...] = ()
+    delays: str = ""
 
     @property
     def turn(self) -> str:
@@ -84,7 +108,7 @@ class Choice:
 
     @property
     def switches(self) -> int:
-        return (self.running not in ("", self.actor)) + (self.mark == SLOW)
+        return (self.running not in ("", self.actor)) + (self.mark in (SLOW, SLOW_PUSH, QUEUED))
 
 
 @dataclass(slots=True)
@@ -116,7 +140,7 @@ class Trace:
 class Stage:
     """The callbacks and the cluster data that a `Schedule` needs.
 
-    advance: see Tapping.advance
+    advance: see Tapping.advance. steer: see Gate.steer
     start, is_in_sleep: callbacks that take the position of a function among the arguments of `together`
     roles: {node: role}
     alike: for each function, the position of the first identical function
@@ -134,6 +158,7 @@ class Stage:
     hide: Callable[[str], str]
     pause_s: float = 0.0
     background: Collection[tuple[str, str]] = ()
+    steer: Callable[[str, str], None] = lambda *_: None
 
 
 class Schedule:
@@ -166,6 +191,7 @@ class Schedule:
         # The numbers of the background's requests, and {connection: whether its transaction has an actor's step}.
         self._passing: set[int] = set()
         self._is_actors: dict[int, bool] = {}
+        self._pushes: Facts = {"held": {}, "pushed": 0, "jobs": 0}
         self.is_stopped = False
 
     def run(self) -> None:
@@ -193,7 +219,12 @@ class Schedule:
     def _able(self) -> list[str]:
         """Return the actors that can take a step now. The test's functions come before the nodes."""
         actors = [*self._functions, *sorted(self._nodes.values())]
-        return [it for it in actors if self._next(it) or (it in self._functions and it not in self._started)]
+        able = [it for it in actors if self._next(it) or (it in self._functions and it not in self._started)]
+        return [*able, *self._deliveries()]
+
+    def _deliveries(self) -> dict[str, str]:
+        """Return {an actor such as "to-api": the node that it delivers to next} for the pushes that are held."""
+        return {TO + self._stage.roles.get(it, it): it for it in sorted(self._pushes["held"], reverse=True)}
 
     def _next(self, actor: str) -> Request | None:
         """Return an actor's oldest held request that is first in line on its connection, or None."""
@@ -217,6 +248,8 @@ class Schedule:
                 )
 
     def _last_turn(self, actor: str) -> int:
+        if actor in self._deliveries():  # a slow push comes when nothing else can go on
+            return len(self._taken)
         return max((at for at, it in enumerate(self._taken) if it.actor == actor), default=-1)
 
     def _polls(self, actor: str) -> bool:
@@ -228,7 +261,7 @@ class Schedule:
             return worker_polls(request, self._taken, have_ended=self._has_ended())
         is_alone = all(it == actor or future.done() for it, future in self._started.items())
         is_alone &= all(self._polls(it) for it in self._nodes.values() if self._next(it))
-        polls = function_polls(request, self._taken, is_alone=is_alone)
+        polls = function_polls(request, self._taken, is_alone=is_alone and not self._deliveries())
         self._trace.has_polls |= polls
         if polls and not has_slept(request, self._taken) and self._able() != [actor]:
             self._doubt(f"{actor} repeated {self._label(request)} without a pause, and was guessed to poll")
@@ -256,16 +289,29 @@ class Schedule:
         kinds = self._stage.alike
         alike = tuple(NAMES[at] for at in fresh if any(kinds[it] == kinds[at] for it in fresh if it < at))
         choice = Choice(actor, tuple(it for it in ready if it not in alike), running, alike=alike, mark=mark)
-        if not running and (retry := self._retries(last := self._running)):
+        choice.early = tuple(it for it in able if it not in ready and self._may_go_early(it))
+        if actor in self._functions and actor not in self._started:
+            choice.overtakers = tuple(sorted({*ready, *slow, *choice.early} - {actor}))
+        if not (running or self._deliveries()) and (retry := self._retries(last := self._running)):
             code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
             choice.poll = last, code, self._label(retry)
         is_switch, self._running = bool(running or slow) and actor != self._running, actor
         self._start(actor)
-        choice.request = self._next(actor)
+        choice.request = None if mark == STARTS else self._next(actor)
         step = self._enter(actor, choice.request)
         choice.label, step.is_switch = step.label, is_switch and not self._joined
         self._trace.choices.append(choice)
+        before = self._pushes
         self._go(choice, step, able)
+        if choice.request and not choice.request.facts["harmless"]:
+            marks = {SLOW_PUSH: "pushed", QUEUED: "jobs"}
+            choice.delays = "".join(mark for mark, it in marks.items() if self._pushes[it] > before[it])
+
+    def _may_go_early(self, actor: str) -> bool:
+        request = self._next(actor)
+        if not request or request.is_kept or request.facts["source"] not in self._stage.workers:
+            return False
+        return may_go_early(request, self._taken)
 
     def _note_replies(self, ready: list[str]) -> set[str]:
         """Note which of the latest replies another actor could overtake. Return the actors whose reply is slow."""
@@ -278,9 +324,15 @@ class Schedule:
         """Take the chosen step. `choice.mark` may ask for a simultaneous step, a slow reply or a whole polling loop."""
         following = split_turn(self._order[0])[0] if self._order else ""
         has_partner = following in able and following != choice.actor and not self._joined
-        if not (request := choice.request):
+        if step.is_push:
+            self._deliver(choice.actor)
+            self._settle()
+        elif not (request := choice.request):
             joined, self._joined = self._joined, []
             self._settle(joined)
+        elif choice.mark in (SLOW_PUSH, QUEUED):
+            step.delays = choice.mark
+            self._delay(request, choice.mark)
         elif choice.mark == AT_ONCE and has_partner and not request.is_kept:
             self._start(following)
             self._joined, step.at_once = [request.facts["number"]], True
@@ -292,9 +344,35 @@ class Schedule:
             if choice.mark == TO_ITS_END:
                 self._exhaust(choice)
 
+    def _delay(self, request: Request, mark: str) -> None:
+        """Take a step, and hold what it makes a server push, or keep its job in the queue."""
+        before, number = self._pushes, request.facts["number"]
+        request.is_kept, self._moved = False, request.actor
+        self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
+        self._rest([number])
+        until_s = time.monotonic() + PATIENCE_S
+        while self._pushes == before and not self.is_stopped and time.monotonic() < until_s:
+            self._rest(wait_s=_LOOK_S)
+        self._stage.steer("pass", "")
+        if mark == QUEUED and self._pushes["jobs"] > before["jobs"]:
+            self._doubt(
+                "a job could not be kept in its queue; that needs CLIENT LIST and CLIENT UNBLOCK of Redis"
+            )
+        self._trace.left |= self._pushes == before
+        self._settle()
+
+    def _deliver(self, actor: str) -> None:
+        waiting = self._waiting
+        self._stage.steer("deliver", self._deliveries()[actor])
+        self._moved = actor
+        self._rest()
+        self._await_jobs(waiting)
+
     def _enter(self, actor: str, request: Request | None) -> Step:
         """Add the step that an actor is about to take to the trace."""
-        if request is None:
+        if node := self._deliveries().get(actor):
+            step = Step(actor, self._stage.hide(self._pushes["held"][node]), is_push=True)
+        elif request is None:
             step = Step(actor, "starts")
         elif request.is_kept:
             reply = "slow reply" if request.is_slow else "reply"
@@ -413,6 +491,9 @@ class Schedule:
                 return
             elif time.monotonic() - began_s < self._patience_s(silent):
                 self._rest(wait_s=_LOOK_S)
+            elif self._deliveries() and {*silent} & {*self._functions}:  # it may wait for the push
+                self._deliver(min(self._deliveries()))
+                began_s = time.monotonic()
             else:
                 self._given_up.update(silent)
                 for actor in {*silent} & {*self._functions}:
@@ -425,7 +506,7 @@ class Schedule:
         sleeps = any(self._stage.is_in_sleep(NAMES.index(it)) for it in silent if it in self._functions)
         if sleeps:
             self._slept_s = time.monotonic()
-        if time.monotonic() - self._slept_s < PATIENCE_S:
+        if time.monotonic() - self._slept_s < PATIENCE_S and not self._deliveries():
             return BUSY_S
         return PATIENCE_S + (2 * self._stage.pause_s if {*silent} & {*self._functions} else 0)
 
@@ -459,6 +540,7 @@ class Schedule:
                 [it["number"] for it in passing if it["state"] in ("held", "answered")],
                 False,
             )
+            self._pushes = said.get("pushes", self._pushes)
             self.is_stopped |= said["lifted"]
             self._trace.is_lifted |= said["lifted"]
             if self._trace.hit_at is None and not said["armed"]:

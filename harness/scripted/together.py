@@ -21,7 +21,7 @@ from crosswind.harness.scripted.blocks import Block
 from crosswind.harness.scripted.polling import NOTHING
 from crosswind.harness.scripted.schedule import NAMES, Schedule, Stage, Trace
 from crosswind.harness.scripted.session import Session
-from crosswind.reports.exploration.order import parse_order, split_turn
+from crosswind.reports.exploration.order import TO, parse_order, split_turn
 
 
 class Together:
@@ -89,6 +89,7 @@ class Together:
                     self.session.secrets.hide,
                     order.pause_s,
                     order.background,
+                    order.steer,
                 )
                 order.follow(stage)
             wait(started := [*map(start, range(len(functions)))])
@@ -116,7 +117,7 @@ class InOrder(Block):
         except ValueError as error:
             raise PlanError(str(error)) from None
         self._together, self._traps = together, traps_of(together.session)
-        self._named = {split_turn(it)[0] for it in self._order}
+        self._named = {split_turn(it)[0] for it in self._order if not it.startswith(TO)}
         nodes = [*map(cluster.node, cluster.nodes)]
         self._servers = {it.name: (it.host, it.port) for it in nodes if it.address}
         self.roles, self.workers = cluster.roles, list[str]()
@@ -183,6 +184,9 @@ class InOrder(Block):
             self._schedule.run()
         finally:
             self._freed_at = self._session.loop.do(self._traps.free_steps())
+
+    def steer(self, action: str, node: str) -> None:
+        self._session.loop.do(self._traps.steer_pushes(action, node))
 
     def advance(self, number: int | list[int] | None, keep_reply: bool, wait_s: float) -> Facts:
         return self._session.loop.do(self._traps.advance(number, keep_reply=keep_reply, wait_s=wait_s))

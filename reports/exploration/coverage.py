@@ -6,6 +6,7 @@ import math
 
 from crosswind.checkers.words import count
 from crosswind.reports.exploration.result import (
+    ASSUMED,
     AT_FAILURE,
     CASES,
     FAULTS,
@@ -26,6 +27,12 @@ def extent(result: Exploration) -> str:
     if result.shard:
         parts.append(f"shard {result.shard}")
     return "; ".join(parts)
+
+
+def last_round(result: Exploration) -> list[str]:
+    """Return a sentence such as "12 of 40 assumed repeats were tried", if the search has assumed any."""
+    repeats = result.account.count(ASSUMED)
+    return [f"{repeats.tried:,} of {repeats.known:,} {ASSUMED} were tried"] if repeats.known else []
 
 
 def times(result: Exploration) -> str:

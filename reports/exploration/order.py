@@ -12,7 +12,12 @@ RACE = "race"
 WITH = "; with "
 # A turn is an actor's name, and may end in one of these marks. The reply to the step is slow, and so a later step of
 # its own; the actor goes on for as long as it polls; the step is released at once with the next.
-SLOW, TO_ITS_END, AT_ONCE = MARKS = "~", "*", "&"
+SLOW, TO_ITS_END, AT_ONCE = "~", "*", "&"
+# The function only starts, and its first request is a later step; what the step makes a server push is slow; the job
+# that the step adds stays in its queue. The last two end with a step of an actor such as "to-worker".
+STARTS, SLOW_PUSH, QUEUED = "^", ">", "<"
+MARKS = SLOW, TO_ITS_END, AT_ONCE, STARTS, SLOW_PUSH, QUEUED
+TO = "to-"
 # How often an order with AT_ONCE is run to repeat a failure, since the server decides whether the steps overlap.
 REPLAYS = 300
 
@@ -29,6 +34,7 @@ class Step:
     is_slow:   whether the step is the arrival of a slow reply
     at_once:   whether the step was released together with the next step
     has_job:   whether the actor is a worker that a server has woken for a job (as opposed to an idle worker that polls)
+    delays:    SLOW_PUSH or QUEUED, if the step has that mark. is_push: whether the step ends such a delay
 
     The step counts in an order such as "A:2 B:5" do not include steps with `is_wake`.
     """
@@ -45,9 +51,14 @@ class Step:
     has_job: bool = False
     # The number of its exchange, which differs from run to run.
     exchange: int = field(default=0, compare=False)
+    delays: str = ""
+    is_push: bool = False
 
     def __str__(self) -> str:
         outcome = f" -> {self.outcome}" * bool(self.outcome)
+        outcome += {SLOW_PUSH: " (what it pushes is slow)", QUEUED: " (its job stays queued)"}.get(
+            self.delays, ""
+        )
         return f"{self.label}{outcome}{' (waits)' * self.waited}{' (at once with the next)' * self.at_once}"
 
 
@@ -67,7 +78,7 @@ def spell_order(actors: Iterable[str]) -> str:
 
 def parse_order(text: str) -> list[str]:
     """Parse the short form that `spell_order` returns. Raises ValueError."""
-    rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&]?)", it) for it in str(text).split()]
+    rows = [re.fullmatch(r"([A-Za-z][\w-]*):([1-9]\d{0,3})([~*&^><]?)", it) for it in str(text).split()]
     if not isinstance(text, str) or not all(rows):
         raise ValueError(
             f'{text!r:.80} is not a valid order; expected actors and their steps, such as "A:2 B:5 A:3"'
@@ -82,13 +93,14 @@ def overlaps(steps: Sequence[Step]) -> bool:
     """
     work = [(at, it) for at, it in enumerate(steps) if it.link and (len(it.actor) == 1 or not _is_idle(it))]
     last = {it.actor: at for at, it in work}
-    turns = [actor for actor, _ in groupby(it.actor for it in steps if it.actor in last and not it.is_slow)]
+    moves = (it for it in steps if it.actor in last and not (it.is_slow or it.label == "starts"))
+    turns = [actor for actor, _ in groupby(it.actor for it in moves)]
     competes = any(
         it.actor != step.actor and (it.link, it.label) == (step.link, step.label)
         for at, step in work
         for it in steps[at : last[step.actor]]
     )
-    return len(turns) > len(last) or competes or any(it.at_once for it in steps)
+    return len(turns) > len(last) or competes or any(it.at_once or it.is_push for it in steps)
 
 
 def is_serial(steps: Sequence[Step]) -> bool:

@@ -15,7 +15,7 @@ from crosswind.reports.exploration import coverage, excerpt, judgement, race_tex
 from crosswind.reports.exploration.diagram import diagram
 from crosswind.reports.exploration.for_ci import by_status
 from crosswind.reports.exploration.grouping import grouped_failures
-from crosswind.reports.exploration.result import ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
+from crosswind.reports.exploration.result import ASSUMED, ASSUMPTIONS, BLIND_SPOTS, Exploration, Outcome
 from crosswind.reports.page.template import page_of
 from crosswind.reports.words import visible
 
@@ -33,6 +33,8 @@ def write_report(result: Exploration, parent: Path) -> Path:
     groups = grouped_failures(result)
     failed = [trial for group in groups for trial in group]
     untried = [it for it in result.account if it.tried < it.size and it.unit not in _UNCOUNTED]
+    assumed = {it.case for it in result.account if it.unit == ASSUMED}
+    untried = [it for it in untried if it.is_gap or it.unit == ASSUMED or it.case not in assumed]
     page = page_of(
         "judgement.html" if isinstance(result, judgement.Judgement) else "exploration.html",
         result=result,
@@ -40,7 +42,8 @@ def write_report(result: Exploration, parent: Path) -> Path:
         groups=groups,
         untried=sorted(untried, key=lambda it: not it.is_gap),
         most=MOST_LISTED,
-        uncounted=_UNCOUNTED,
+        uncounted=(*_UNCOUNTED, ASSUMED),
+        last_round=coverage.last_round(result),
         assumptions=[it.case for it in result.account if it.unit == ASSUMPTIONS],
         text=text,
         judgement=judgement,

@@ -30,6 +30,8 @@ def headline(result: Exploration) -> str:
 
 
 def _failure(trial: Trial) -> str:
+    if trial.point and not trial.order:
+        return "a fault broke the scenario, without any forced switch"
     if trial.point:
         return f"a fault within an order of {switches(trial.switches)} broke the scenario"
     if AT_ONCE in trial.order:

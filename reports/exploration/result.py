@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from pathlib import Path
+from typing import Literal
 
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.account import Account, Effect
@@ -18,12 +19,16 @@ TRIAL_VARIABLE = "CROSSWIND_TRIAL"
 # The target of a disk call, and the label of the point that follows the last call.
 DISK, THE_END = "disk", "after the scenario"
 DISTINCT, FIRST_RUN, LATER_RUN = " without repeats", " in the first run", " in a later run"
+CHANGED = " at a new answer"
+_COUNTING: dict[str | None, bool | Literal["changed"]] = {None: False, DISTINCT: True, CHANGED: "changed"}
 # The units of an exploration's account. A blind spot is traffic whose faults cannot even be listed.
 FAULTS, STATES, BLIND_SPOTS = "faults", "crash states", "blind spots"
 SAME_POLL = "each repeats a poll that changed nothing, with the same request and reply"
 PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
 AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
+# The trials of the last round.
+ASSUMED = "assumed repeats"
 AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)"
 _AFTER_CHECKS = (
     "it hit after the scenario's checks, which therefore could not fail; let the scenario wait for that work,"
@@ -63,8 +68,8 @@ class Point:
     regular: bool = field(default=True, compare=False)
     # Whether the exchange occurs only in the first run on a fresh cluster.
     first_run: bool = False
-    # Whether `nth` skips the repeats of a poll, whose number depends on timing.
-    distinct: bool = False
+    # Whether `nth` skips the repeats of a poll, whose number depends on timing; as in `App.fault`.
+    distinct: bool | Literal["changed"] = False
     # A second fault. Its `nth` counts from the moment at which this one has hit.
     then: Point | None = None
     # Whether only some runs have the exchange, so that the scenario is repeated until the fault hits.
@@ -105,7 +110,8 @@ class Point:
     @property
     def exchange(self) -> str:
         nth = f" #{self.nth}" if self.nth > 1 else ""
-        which = nth + DISTINCT * self.distinct + FIRST_RUN * self.first_run + LATER_RUN * self.later
+        counting = CHANGED if self.distinct == "changed" else DISTINCT if self.distinct else ""
+        which = nth + counting + FIRST_RUN * self.first_run + LATER_RUN * self.later
         return f"{self.link}: {self.label}{which}" + (f"{THEN}{self.then}" if self.then else "")
 
     def __str__(self) -> str:
@@ -118,11 +124,13 @@ class Point:
             first, second = map(Point.parse, text.split(THEN, 1))
             is_pair = first and second and not (second.then or second.first_run or second.later)
             return replace(first, then=second) if first and is_pair else None
-        where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT})?({FIRST_RUN}|{LATER_RUN})?"
+        where = rf"(.+?)(?: #([1-9]\d{{0,5}}))?({DISTINCT}|{CHANGED})?({FIRST_RUN}|{LATER_RUN})?"
         if not (found := re.fullmatch(rf"([\w-]+) +([\w.-]+) -> ([\w.-]+): {where}", text.strip())):
             return None
         fault, source, target, label, nth, distinct, run = found.groups()
-        point = Point(fault, source, target, label, int(nth or 1), True, run == FIRST_RUN, bool(distinct))
+        point = Point(
+            fault, source, target, label, int(nth or 1), True, run == FIRST_RUN, _COUNTING[distinct]
+        )
         return replace(point, later=run == LATER_RUN)
 
 
@@ -196,6 +204,8 @@ class Trial:
     excerpt: list[Statement] = field(default_factory=list, repr=False)
     # Whether it failed like a trial that was confirmed before, and was therefore not repeated.
     is_repeat: bool = False
+    # Whether it is of the last round, and has shown nothing new. The result only counts such a trial.
+    is_assumed: bool = False
 
     @property
     def name(self) -> str:

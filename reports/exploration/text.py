@@ -7,7 +7,7 @@ import shlex
 import textwrap
 
 from crosswind.checkers.verdict import Validity
-from crosswind.reports.exploration import race_text
+from crosswind.reports.exploration import coverage, race_text
 from crosswind.reports.exploration.finding_text import statement_lines
 from crosswind.reports.exploration.grouping import grouped_failures
 from crosswind.reports.exploration.order import AT_ONCE, REPLAYS, SLOW
@@ -15,7 +15,6 @@ from crosswind.reports.exploration.result import (
     AT_TIMERS,
     FAULTS,
     PAIRS,
-    SAME_POLL,
     STATES,
     TRIAL_VARIABLE,
     Exploration,
@@ -122,8 +121,8 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
             "except Exception:  # the test's own client sees the fault",
             "    pass",
         ]
-    if trial.order:
-        body = [f"{async_}with app.in_order():  # warm up", f"    {run}"]
+    if trial.order or result.baseline.order:
+        body = [f"{async_}with app.in_order():  # warm up", f"    {run}"] if body else []
         faulted = [f"{async_}with app.in_order({_quoted(trial.order)}):", *(f"    {it}" for it in faulted)]
     if AT_ONCE in trial.order:
         loop = f"for _ in range({REPLAYS}):  # the server decides whether the statements overlap"
@@ -168,7 +167,8 @@ def scripted_test(result: Exploration, trial: Trial) -> str:
 
 def _call(result: Exploration, point: Point, more: str = "") -> str:
     fault, source, target, at = map(_quoted, (point.fault, point.source, point.target, point.label))
-    options = f", nth={point.nth}" * (point.nth > 1) + ", distinct=True" * point.distinct
+    options = f", nth={point.nth}" * (point.nth > 1)
+    options += f", distinct={point.distinct!r}" if point.distinct else ""
     options += ", before=True" * point.before + ", wait_s=0.1" * point.later
     options += f", late_s={result.late_s:g}" * (point.fault == "late-reply")
     return f"app.fault({fault}, {source}, {target}, at={at}, exact=True{options}{more})"
@@ -198,8 +198,7 @@ def summary(result: Exploration) -> str:
         lines.append(
             f"A:3 means three steps of actor A, and A:3{SLOW} that the reply to the last of them is slow."
         )
-    if repeats := sum(it.size for it in result.account if it.reason == SAME_POLL):
-        lines.append(f"{repeats:,} more faults were not tried: {SAME_POLL}.")
+    lines += [f"{it}." for it in coverage.last_round(result)]
     if failed:
         lines += ["", "Repeat one trial:", f"    {command(result, failed[0])}"]
         if not result.on_disk:

@@ -118,6 +118,14 @@ class Client:
         """Give the worker its job."""
         self.ask("submit")
 
+    def cancel(self):
+        """Take the job back, and return whether it was still queued."""
+        return self.ask("cancel")
+
+    def wait_for_outsider(self):
+        """Poll the flag through all errors, until a process outside the program has set it."""
+        self.ask("wait", quiet=True)
+
     def await_flag(self):
         while not self.ask("get", "flag", waits=True, quiet=True):
             self._wire.pause()

@@ -74,6 +74,7 @@ def explored(program, servers, bug=None, **options):
     """Return the result of `explore`, the text of its error, and the outcomes of all its runs."""
     faults = ["race"] * bool(program.switches) + [*program.faults]
     options |= {"switches": program.switches} if program.switches else {"depth": program.depth}
+    options["assumed"] = program.assumed
     # The first runs must see a worker go back to its polls.
     options["watch_s"] = 0.3 if program.trigger and program.faults else 0.02
     with (

@@ -140,7 +140,7 @@ class Interpreter:
         first = State(
             actors=tuple(Actor(idle_after="last run" * self._is_pooled(it)) for it in self._names),
             memory=memory,
-            job="queued" * ("worker" in self._names and not program.switches),
+            job="queued" * ("worker" in self._names and (not program.switches or program.trigger == "tick")),
             faults_left=faults,
             switches_left=switches,
         )
@@ -215,6 +215,8 @@ class Interpreter:
                 yield state._replace(faults_left=state.faults_left - 1).with_actor(place, is_lost=True)
         elif request.verb == "keep":
             yield state._replace(memory=request.value).answered(place, 1)
+        elif request.verb == "wait":
+            yield state.with_cells({"flag": 1}).answered(place, 1)
         elif request.verb == "kept":
             yield state.answered(place, state.memory)
         elif request.verb == "look":
@@ -295,8 +297,8 @@ class Interpreter:
     def _serve(self, state, place, request):
         """Return the next state and the answer, which is None while the statement still runs."""
         actor, verb = state.actors[place], request.verb
-        if verb in ("hello", "submit"):
-            return state._replace(job="queued") if verb == "submit" else state, 1
+        if verb in ("hello", "submit", "cancel"):
+            return self._queue(state, verb)
         if verb == "begin":
             return state.with_actor(place, pending=()), 1
         if verb in ("commit", "rollback"):
@@ -309,6 +311,13 @@ class Interpreter:
         if self._is_redis and actor.pending is not None:
             return state.with_actor(place, pending=(*actor.pending, request)), 1
         return self._insert(state, place) if verb == "insert" else self._access(state, place, request)
+
+    def _queue(self, state, verb):
+        if verb != "cancel":
+            return state._replace(job="queued") if verb == "submit" else state, 1
+        if state.job != "queued":
+            return state, 0
+        return state._replace(job="").with_actor(self._names.index("worker"), is_lost=True), 1
 
     def _access(self, state, place, request):
         """Read or write a cell. In PostgreSQL this is READ COMMITTED: a write waits for the row, and looks again."""

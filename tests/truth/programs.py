@@ -25,7 +25,9 @@ class Program:
     source:   defines the actors A, B and C, and perhaps `worker` and `later`
     depth:    how many faults a run has. switches: if above 0, the actors run at the same time
     greets:   whether a connection has a handshake. pools: whether it lasts to the next run
-    trigger:  how the worker gets its job: it may "pop", "block", "watch" a field, or be a service to "call"
+    trigger:  how the worker gets its job: it may "pop", "block", "watch" a field, or be a service to "call".
+              It may also "tick" without a job, or be a thread that gets a "push"
+    assumed:  as for `explore`
     period:   `later` runs after the actors in every run of this number, with its own data and outcome
     excuse:   why no search through proxies can be complete, if that is so
     """
@@ -40,6 +42,7 @@ class Program:
     trigger: str = ""
     period: int = 0
     excuse: str = ""
+    assumed: str = "sample"
 
     @property
     def parts(self):
@@ -261,10 +264,46 @@ def race_out_of_reach(w):
     return w.program(bodies, switches=1, trigger="call", excuse="work after a service's answer")
 
 
+def retry_budget(w):
+    """The process has one retry in its whole life."""
+    w.server, lines = "redis", []
+    w.pick_faults(1, BREAKS[:2])
+    for write in [w.write() for _ in range(w.rng.choice([2, 3]))]:
+        retry = ["if not db.kept():", *indent(["db.keep(1)", *write])]
+        lines += ["try:", *indent(write), "except Broken:", *indent(retry)]
+    return w.program({"A": lines}, greets=False, assumed="all")
+
+
+def wait_loop(w):
+    """The read after the loop looks like one more poll."""
+    w.server = "redis"
+    w.pick_faults(2, [*BREAKS, "error-reply"])
+    w.cells = "x"
+    reads = [line for _ in range(w.rng.choice([1, 2])) for line in w.guarded(["n = db.get('flag')"])]
+    return w.program({"A": ["db.wait_for_outsider()", *reads, *w.write()]}, greets=False)
+
+
+def race_with_ticks(w):
+    w.server = "redis"
+    writes = [f"db.add({it!r}, 1)" for it in w.rng.sample("xy", 2)]
+    reads = [f"db.get({it!r})" for it in w.rng.sample("xy", 2)]
+    bodies = {"A": (w.read() if w.chance(0.5) else []) + writes, "worker": reads}
+    return w.program(bodies, switches=w.rng.choice([1, 2]), trigger="tick")
+
+
+def race_with_a_push(w):
+    if w.server == "redis" and w.chance(0.5):
+        bodies = {"A": ["db.submit()", *w.request(), "db.cancel()"], "worker": w.write()}
+        return w.program(bodies, switches=2, trigger="block")
+    looks = [f"db.set({it!r}, db.kept() + 1)" for it in "xy"]
+    bodies = {"A": ["db.submit()", *w.request(), *looks], "worker": ["db.keep(5)"]}
+    return w.program(bodies, switches=2, trigger="push")
+
+
 FAMILIES = (
     *(one_fault, silence, two_faults, idle, damage, later_runs, killed),
     *(race, race_of_transactions, race_with_polls, race_in_memory, race_with_worker, race_with_a_fault),
-    *(race_out_of_reach, two_faults),
+    *(race_out_of_reach, two_faults, retry_budget, wait_loop, race_with_ticks, race_with_a_push),
 )
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import functools
 import socket
+import threading
 import time
 import weakref
 from pathlib import Path
@@ -30,7 +31,7 @@ def roles(program, address, jobs=1):
     system = {"db": crosswind.External(address)}
     if "restart" in program.faults or (jobs != 1 and not program.switches):
         system["db"] = crosswind.Redis() if program.server == "redis" else Postgres(fsync="off")
-    if program.trigger:
+    if program.trigger not in ("", "push"):
         is_service = program.trigger == "call"
         trigger, block_s = "{listen}" if is_service else program.trigger, "0" if program.switches else "0.01"
         arguments = [program.server, "{db}", program.source, "yes" * program.greets, trigger, block_s]
@@ -77,10 +78,13 @@ class Process:
         self._direct = wire(str(app.address("db", direct=True)), queue)
         self._wires = {
             name: _Local(self, wire(str(app.address("db")), queue, is_withheld))
-            for name in self._functions.keys() - {"worker"}
+            for name in self._functions
+            if name != "worker" or program.trigger == "push"
         }
         self._clients = {name: Client(it, greets=program.greets) for name, it in self._wires.items()}
         self._connect_directly()
+        if program.trigger == "push":
+            self._clients["worker"].ask("listen")
 
     def close(self):
         for it in (self._direct, *self._wires.values()):
@@ -89,9 +93,43 @@ class Process:
     def run(self, app, key):
         """Return the outcomes of one run."""
         self._runs += 1
+        if self.program.trigger == "tick":
+            return self._beside_ticks(app)
         main, *later = self.program.parts
         is_due = later and self._runs % self.program.period == 0
         return [self._part(app, names, key + names[0]) for names in [main, *later * bool(is_due)]]
+
+    def _beside_ticks(self, app):
+        """Return an outcome for each round of the worker, which only reads."""
+        run = self._direct.run = self._wires["A"].real.run = self._direct.queue
+        self._direct.call(f"DEL {run} {run}:x")
+        since = len(self._next_reports())
+        [log] = app.together(functools.partial(self._call, "A"))
+        rounds = {it.partition(" ")[2] for it in self._next_reports()[since - 1 :]}
+        return [outcome(0, {"A": log, "worker": it}, self._direct.cells(), 0) for it in rounds]
+
+    def _next_reports(self):
+        """Return the worker's reports, once it has made a whole further round."""
+        self._reports.touch()
+        count = len(self._reports.read_text().splitlines())
+        while len(lines := self._reports.read_text().splitlines()) < count + 2:
+            time.sleep(PAUSE_S)
+        return lines
+
+    def _subscriber(self):
+        self._wires["worker"].real.await_push()
+        self._clients["worker"].run(self._functions["worker"])
+
+    def poll_flag(self, wire):
+        """Poll until the flag is set, which takes another number of polls in each run."""
+        left = 3 + self._runs % 3
+        while (answer := wire.send(Request("get", "flag"))) != 1:
+            if answer in ("reset", "closed"):
+                wire.close()
+                wire.connect()
+            if not (left := left - 1):
+                self._direct.send(Request("set", "flag", 1))
+        return 1
 
     def _part(self, app, names, run):
         program, actors = self.program, [it for it in names if it != "worker"]
@@ -107,11 +145,16 @@ class Process:
                 with contextlib.suppress(Broken):
                     self._clients[name].open()
         calls = [functools.partial(self._call, it) for it in actors]
+        if program.trigger == "push":
+            (subscriber := threading.Thread(target=self._subscriber, daemon=True)).start()
         logs = dict(
             zip(actors, app.together(*calls) if program.switches else [it() for it in calls], strict=True)
         )
-        if "worker" in names:
-            logs["worker"] = self._await_worker(run)
+        if program.trigger == "push":
+            subscriber.join()
+            logs["worker"] = "nothing"
+        elif "worker" in names:
+            logs["worker"] = None if "cancel -> 1" in logs.get("A", "") else self._await_worker(run)
         self.await_server()
         return outcome(kept, logs, self._direct.cells(), self.memory)
 
@@ -169,6 +212,8 @@ class _Local:
         if request.verb in ("keep", "kept"):
             process.memory = request.value if request.verb == "keep" else process.memory
             return process.memory
+        if request.verb == "wait":
+            return process.poll_flag(self.real)
         if request.verb == "look":
             process.app.exchanges(
                 1 << 30
@@ -179,5 +224,5 @@ class _Local:
             with socket.create_connection((address.host, address.port)) as service:
                 service.sendall(f"POST /jobs HTTP/1.1\r\nHost: a\r\nRun: {self.real.run}\r\n\r\n".encode())
                 return int(bool(service.recv(1000)))
-        is_post = request.verb == "submit" and process.program.trigger == "watch"
-        return self.real.send(Request("post") if is_post else request)
+        verb = request.verb == "submit" and {"watch": "post", "push": "publish"}.get(process.program.trigger)
+        return self.real.send(Request(verb) if verb else request)

@@ -79,6 +79,9 @@ class RedisWire(Wire):
         "commit": "EXEC",
         "rollback": "DISCARD",
         "submit": "LPUSH {queue} {run}",
+        "cancel": "LREM {queue} 0 {run}",
+        "listen": "SUBSCRIBE {queue}",
+        "publish": "PUBLISH {queue} {run}",
         "pop": "RPOP {queue}",
         "block": "BRPOP {queue} {value}",
         "post": "HSET {queue} job {run}",
@@ -99,6 +102,9 @@ class RedisWire(Wire):
         values = self.call(f"MGET {self.run}:x {self.run}:lock") + self.call(f"HMGET {self.run} y flag")
         return {cell: int(it or 0) for cell, it in zip(("x", "lock", "y", "flag"), values, strict=True)}
 
+    def await_push(self):
+        self._reply()
+
     def has_jobs(self):
         return bool(self.call(f"LLEN {self.queue}"))
 
@@ -107,7 +113,10 @@ class RedisWire(Wire):
         reply = self.call(command.format(run=self.run, queue=self.queue, **request._asdict()))
         if request.verb in ("pop", "block", "watch"):
             return (reply[1] if isinstance(reply, list) else reply) or 0
-        if request.verb in ("set", "commit", "submit", "post") or reply in ("OK", "QUEUED"):
+        if request.verb in ("set", "commit", "submit", "post", "listen", "publish") or reply in (
+            "OK",
+            "QUEUED",
+        ):
             return 1
         return int(reply or 0)
 
@@ -149,6 +158,8 @@ class PostgresWire(Wire):
         "commit": "COMMIT",
         "rollback": "ROLLBACK",
         "submit": "INSERT INTO jobs VALUES ('{queue}', '{run}') RETURNING 1",
+        "listen": 'LISTEN "{queue}"',
+        "publish": 'NOTIFY "{queue}"',
         "pop": "DELETE FROM jobs WHERE queue = '{queue}' RETURNING run",
     }
 
@@ -173,12 +184,15 @@ class PostgresWire(Wire):
             self.STATEMENTS[request.verb].format(run=self.run, queue=self.queue, **request._asdict())
         )
         if not rows:
-            return int(request.verb in ("begin", "commit", "rollback"))
+            return int(request.verb in ("begin", "commit", "rollback", "publish"))
         return rows[0] if request.verb == "pop" else int(rows[0])
 
     def call(self, statement):
         """Return the rows of a statement with one column."""
         return self._message(b"Q", statement.encode() + b"\0")
+
+    def await_push(self):
+        self._read(struct.unpack("!ci", self._read(5))[1] - 4)
 
     def _message(self, kind, body):
         self._socket.sendall(kind + struct.pack("!i", len(body) + 4) + body)

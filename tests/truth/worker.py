@@ -26,6 +26,12 @@ def polled(client, verb, block_s):
                 time.sleep(0.02 * (verb != "block"))
 
 
+def ticks(run):
+    while True:
+        yield run
+        time.sleep(0.05)
+
+
 def called(listen):
     host, _, port = listen.partition(":")
     server = socket.create_server((host, int(port)))
@@ -46,7 +52,8 @@ def main(server, address, source, greets, trigger, block_s):
         client.open()
     print("ready", flush=True)
     with open(f"{directory}/reports", "a", buffering=1) as reports:  # noqa: PTH123 (pathlib is slow to import)
-        for run in called(trigger) if ":" in trigger else polled(client, trigger, block_s):
+        runs = ticks(directory) if trigger == "tick" else polled(client, trigger, block_s)
+        for run in called(trigger) if ":" in trigger else runs:
             wire.run = run
             reports.write(f"{run} {client.run(work)}\n" if run else "idle\n")
 

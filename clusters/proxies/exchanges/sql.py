@@ -55,9 +55,12 @@ _BEFORE_BRACKET = re.compile(
     r"|COUNT|MIN|MAX|SUM|AVG|NOW|LOWER|UPPER"
 )
 # A word before a bracket, unless it names a table. And further such words that read no table.
-_CALLED = re.compile(rb"(?<!INTO )(?<!AS )(?<![\w.])[A-Z_][\w.]*(?=\()", re.IGNORECASE)
+_CALLED = re.compile(
+    rb"(?<!INTO )(?<!AS )(?<![\w.])[A-Z_][\w.]*(?=\()|(?<=SELECT )[A-Z_][\w.]*(?= \()", re.IGNORECASE
+)
 _READS_NO_TABLE = re.compile(
-    r"(PG|CURRENT|JSONB?|TO|GEN|ARRAY|STRING|DATE|MAKE)_.*|\w+_(TIMESTAMP|LOCK)|(NEXT|CURR|SET|LAST)VAL|SET_CONFIG"
+    r"(PG|CURRENT|JSONB?|TO|GEN|ARRAY|STRING|DATE)_.*|\w+_TIMESTAMP|(NEXT|CURR|SET|LAST)VAL|SET_CONFIG"
+    r"|MAKE_(DATE|INTERVAL|TIME|TIMESTAMPTZ|SET)|(GET|RELEASE|IS_FREE|IS_USED)_LOCK"
     r"|VALUES?|CONFLICT|ROW|UNNEST|GENERATE_SERIES|(VAR)?CHAR|NUMERIC|DECIMAL|TIMESTAMP(TZ)?|GREATEST|LEAST|NULLIF"
     r"|IF(NULL)?|CONCAT|LENGTH|TRIM|ROUND|ABS|MD5|HASHTEXT|UUID|RAND(OM)?|SLEEP|LAST_INSERT_ID|VERSION|DATABASE"
 )
@@ -123,7 +126,7 @@ def may_deadlock(names: list[str], text: bytes) -> bool:
 
 def calls_own_function(request: bytes) -> bool:
     """Tell whether a request seems to call a function that is not built in, and so may read and write any table."""
-    called = (it.decode().upper() for it in _CALLED.findall(request))
+    called = (it.decode().upper() for it in _CALLED.findall(request.translate(None, b'"`')))
     return not all(_BEFORE_BRACKET.fullmatch(it) or _READS_NO_TABLE.fullmatch(it) for it in called)
 
 

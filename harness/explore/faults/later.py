@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from crosswind.harness.explore.faults.points import Selection, name_of
+from crosswind.harness.explore.faults.points import Name, Repeat, Selection, name_of
 from crosswind.harness.explore.faults.recovery import Call, calls_in
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
@@ -25,16 +25,28 @@ _SHIFTS = "some runs have more exchanges of this name, so the faults may have mi
 class LaterExchanges:
     """Compares the exchanges in trials with the exchanges in the initial runs.
 
-    known: the runs from which the plan was made. timers: the calls that occur even when no scenario is running
+    first: the cluster's first run. If one of its exchanges comes again, the program is in another state, so it is new
+    known: the other runs from which the plan was made. timers: the calls that occur even when no scenario is running
+    assumed: gets the new faults that are assumed to repeat others
     """
 
-    def __init__(self, runner: Runner, known: Sequence[Sequence[Message]], timers: Collection[Call]) -> None:
-        self._runner = runner
-        self._names, counts = {name_of(it) for run in known for it in run}, [*map(_counts, known)]
+    def __init__(
+        self,
+        first: Sequence[Message],
+        known: Sequence[Sequence[Message]],
+        timers: Collection[Call],
+        assumed: list[Repeat],
+    ) -> None:
+        self._assumed, counts = assumed, [*map(_counts, known)]
+        # How often a run has had each name.
+        self._names = _names(known[0]) | _names(known[-1])
+        self._first_calls = calls_in(first)
+        # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
+        self._handshakes = {name_of(it) for it in first if it.routine} - {*self._names}
         # How often a run may have a call. A number that depends on timing says nothing.
         self._most: dict[Call, float] = {
             call: math.inf
-            if call in timers or counts[-1][call] != counts[-2][call]
+            if call in timers or counts[-1][call] != counts[0][call]
             else max(it[call] for it in counts)
             for run in known
             for call in calls_in(run)
@@ -48,18 +60,19 @@ class LaterExchanges:
         """Record the exchanges of a trial."""
         struck = next((index for index, it in enumerate(made.faulted) if it.fault), 0)
         new = calls_in([*made.faulted[:struck], *made.messages[len(made.faulted) :]]) - {*self._most}
-        self._unexplained = dict.fromkeys(new, point) | self._unexplained
+        self._unexplained = dict.fromkeys(new - self._first_calls, point) | self._unexplained
         for run, is_next in ((made.faulted, False), (made.next_run, True)):
-            renamed = calls_in(it for it in run if self._is_new(it))
+            exchanges = self._new_exchanges(run)
+            renamed = {(it.source, it.target, it.label) for it in run if it.exchange in exchanges}
             for call in new | renamed | self._unusual(run):
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
 
-    def plan(self, selection: Selection, result: Exploration) -> list[Point]:
+    def plan(self, runner: Runner, selection: Selection, result: Exploration) -> list[Point]:
         """Return fault points for the exchanges that first appeared in trials, but also occur without a fault.
 
         Raises FailsWithoutFault.
         """
-        runner, points = self._runner, []
+        points = []
         if self._seen_after:
             runner.cluster.end()
             runner.ensure_cluster()
@@ -69,7 +82,7 @@ class LaterExchanges:
             if failed := runner.failure_after(Trial(None)):
                 raise FailsWithoutFault(failed)
             runner.await_late_work()
-            points += self._join(runner.messages, selection, result.account)
+            points += self.join(runner.messages, selection, runner.immortal(), result.account)
         for point in dict.fromkeys(self._unexplained.values()):
             runner.trial(point, run_again=True)
             for call in calls_in(runner.messages):  # the fault has caused it again, so it is a slow recovery
@@ -79,25 +92,41 @@ class LaterExchanges:
         self._seen_after, self._unexplained = {}, {}
         return points
 
-    def _is_new(self, message: Message) -> bool:
-        """Return whether a message's name is missing from the plan.
+    def _new_exchanges(self, run: Sequence[Message]) -> set[int]:
+        """Return the exchanges with a name that the plan lacks, or has less often.
 
-        Even a known call can have a new name. An example is a COMMIT that follows different statements.
+        Even a known call can have a new name: a reply with another outcome, or a COMMIT after other statements.
         """
-        return (message.routine or message.side == "request") and name_of(message) not in self._names
+        more = _names(run) - self._names
+        steady = {it.exchange for it in run for call in calls_in([it]) if self._most.get(call) != math.inf}
+        return {
+            it.exchange
+            for it in run
+            if name_of(it) in more and (name_of(it) not in self._names or it.exchange in steady)
+        }
 
     def _unusual(self, run: Sequence[Message]) -> set[Call]:
         return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
 
-    def _join(self, run: Sequence[Message], selection: Selection, account: Account) -> list[Point]:
+    def join(
+        self, run: Sequence[Message], selection: Selection, immortal: Collection[str], account: Account
+    ) -> list[Point]:
         """Add the faults for a run's new exchanges to the coverage account, and return the fault points to try."""
+        once = self._handshakes & {*map(name_of, run)}
+        self._handshakes -= once
+        run, assumed = [it for it in run if name_of(it) not in once], list[Repeat]()
         calls, listed, entered = self._unusual(run), Account(), {it.case for it in account}
         exchanges = {it.exchange for it in run if calls_in([it]) & calls}
-        exchanges |= {it.exchange for it in run if self._is_new(it)}
-        self._names |= {name_of(it) for it in run}
+        exchanges |= self._new_exchanges(run)
+        self._names |= _names(run)
+        # Handshakes alone get no plan. The faults at the work beside them are in the account already.
+        exchanges |= {it.exchange for it in [it for it in run if exchanges and not it.routine][:1]}
         points = selection.plan(
-            [[it for it in run if it.exchange in exchanges]], self._runner.immortal(), listed
+            [[it for it in run if it.exchange in exchanges]], immortal, listed, assumed=assumed
         )
+        self._assumed += [
+            it._replace(point=replace(it.point, later=True)) for it in assumed if str(it.point) not in entered
+        ]
         later = {str(it): replace(it, regular=False, later=True) for it in points}
         for it in listed:
             if it.unit == FAULTS and not {it.case, str(later.get(it.case))} & entered:
@@ -108,6 +137,10 @@ class LaterExchanges:
             self._most[call] = _counts(run)[call]
             self._unexplained.pop(call, None)
         return [it for case, it in later.items() if not {case, str(it)} & entered]
+
+
+def _names(run: Sequence[Message]) -> Counter[Name]:
+    return Counter(name_of(it) for it in run if not it.is_repeat)
 
 
 def _counts(run: Sequence[Message]) -> Counter[Call]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from crosswind.harness.explore.faults.later import LaterExchanges
-from crosswind.harness.explore.faults.points import Name, Selection, name_of
+from crosswind.harness.explore.faults.points import Name, Repeat, Selection, name_of
 from crosswind.harness.explore.faults.recovery import calls_in
 from crosswind.harness.explore.faults.source import Exchanges
 from crosswind.harness.explore.running.attempt import Attempt
@@ -26,6 +26,7 @@ class ScenarioPlanner:
         self._timers: dict[Name, bool] = {}
         # The most runs that one job has made.
         self._runs = 0
+        self.assumed: list[Repeat] = []
 
     def survey(self, selection: Selection) -> Exchanges:
         runner, result = self._runner, self._result
@@ -34,14 +35,14 @@ class ScenarioPlanner:
         idle = runner.idle()
         self._timers = {name_of(it): True for run in (warm_up, *usual) for it in run if it.routine}
         self._timers |= {name_of(it): it.is_repeat or it.routine for it in idle}
-        self._later = LaterExchanges(runner, [warm_up, *usual], calls_in(idle))
+        self._later = LaterExchanges(warm_up, usual, calls_in(idle), self.assumed)
         polls = {name_of(it) for it in idle if it.is_repeat}
-        points = selection.plan(usual, runner.immortal(), result.account, warm_up, polls)
+        points = selection.plan(usual, runner.immortal(), result.account, warm_up, polls, self.assumed)
         return Exchanges(points, usual, self._timers)
 
     def later(self, selection: Selection) -> list[Point]:
         self._progress.doing("looking for exchanges of later runs")
-        return self._later.plan(selection, self._result)
+        return self._later.plan(self._runner, selection, self._result)
 
     def record(self, point: Point, made: Attempt) -> None:
         self._runs = max(self._runs, made.runs)
@@ -50,9 +51,13 @@ class ScenarioPlanner:
         if made.trial.outcome not in (Outcome.FAIL, Outcome.FLAKY) and not point.then:
             self._later.note(point, made)
 
+    def refresh(self) -> None:
+        if self._runner.cluster.was_hit:
+            self._runner.cluster.end()
+
     def close(self) -> None:
         self._excuse_timers()
-        if self._result.trials:
+        if self._runs:
             self._note_assumptions()
 
     def _excuse_timers(self) -> None:
@@ -60,7 +65,9 @@ class ScenarioPlanner:
 
         The effect of such a fault is still checked, by the next run of the scenario.
         """
-        passed = {it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point}
+        passed = {
+            it.point: it.after_checks for it in self._result.having(Outcome.OK) if it.point and not it.order
+        }
         checked = {_aim(point) for point, is_late in passed.items() if not is_late}
         for point in (it for it, is_late in passed.items() if is_late):
             fault, name = _aim(point)

@@ -7,9 +7,11 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Literal, NamedTuple
 
 from crosswind.clusters.disks.points import is_point
 from crosswind.clusters.machine.addresses import Pair
+from crosswind.clusters.proxies.polls import Changes
 from crosswind.clusters.proxies.taps import ALSO_BEFORE, SENT, WHEN_IDLE
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted import AT_EXCHANGE
@@ -36,8 +38,21 @@ ALL = "all"
 # {fault: the sides of an exchange at which it can strike}
 AT_SIDES = {it: ("request", side) if it in ALSO_BEFORE else (side,) for it, side in AT_EXCHANGE.items()}
 _ROUTINE = "a routine exchange, such as a handshake or BEGIN, is tried once for each name and link"
+_SAME_CRASH = "a crash before a routine request leaves what a crash at its reply leaves"
 _SAME_ATTEMPT = "it repeats a poll that changed nothing, or an attempt that failed"
 _SHIFTS = "different exchanges have this name, and their number varies, so the faults may have missed one"
+
+
+class Repeat(NamedTuple):
+    """A fault that is assumed to repeat another trial, and so belongs to the last round. Lower ranks go first."""
+
+    point: Point
+    assumption: str
+    rank: int
+
+
+# The ranks: a statement whose text no trial had, the last of a series, any other, and one that only some runs have.
+NEW_TEXT, LAST_OF_SERIES, ANY, IRREGULAR = range(1, 5)
 
 
 def fault_names(faults: str | Sequence[str]) -> list[str]:
@@ -112,34 +127,52 @@ class Selection:
         account: Account,
         first_run: Sequence[Message] = (),
         polls: Collection[Name] = (),
+        assumed: list[Repeat] | None = None,
     ) -> list[Point]:
         """Add every combination of fault and exchange to the coverage account, and return the fault points to try.
 
         immortal:  the link endpoints that cannot be killed
         first_run: the cluster's first run, which came before `runs`
         polls:     the names of the exchanges that repeat even when no scenario is running
+        assumed:   gets the faults that are assumed to repeat others
         """
         points, fitted, taken = [], set(), Counter[tuple[str, str, Name, bool]]()
-        entered: set[tuple[str, Name]] = set()
+        # {(fault, name): the statements at which it is tried}
+        entered: dict[tuple[str, Name], set[str]] = defaultdict(set)
+        repeats, after_work = list[tuple[Repeat, Message]](), _after_work(runs)
         # Faults at handshakes alone must not make a pass.
         has_work = any(not message.routine for run in (first_run, *runs) for message in run)
         for series in _series(runs, first_run, self._repeats, polls) if has_work else ():
             source, target, side, label = series.name
             faults = [it for it in self._faults if side in self._sides[it]]
             for nth, fault in itertools.product(series.numbers, faults):
-                regular, distinct = series.regular and nth == 1, series.distinct and nth > 2
+                regular, distinct = (
+                    series.regular and nth == 1,
+                    series.distinct if nth > 2 or series.distinct == "changed" else False,
+                )
                 message = series.messages[nth - 1]
                 for moment in _moments(fault, message):
                     point = Point(fault, source, target, moment, nth, regular, series.first_run, distinct)
                     key = fault, moment, series.name, series.first_run
                     if point == self._single:
                         continue
-                    is_again = series.routine and (fault, series.name) in entered
-                    if reason := _ROUTINE if is_again else _why_needless(fault, message, immortal):
+                    if reason := _why_needless(fault, message, immortal):
                         account.leave_out(FAULTS, point, reason, Effect.NONE)
                         continue
+                    tried = entered[fault, series.name]
+                    # The caller may have changed a file since its last exchange, so this crash is like no other.
+                    is_own = (
+                        fault == "crash" and (series.name, nth) in after_work and taken[key] < self._repeats
+                    )
+                    if series.routine and (
+                        reason := _why_routine(point, message, bool(tried) and not is_own)
+                    ):
+                        account.leave_out(FAULTS, point, reason, Effect.NONE)
+                        rank = NEW_TEXT if tried and message.statement not in tried else series.rank(nth)
+                        repeats.append((Repeat(point, reason, rank), message))
+                        continue
                     fitted.add(fault)
-                    entered.add((fault, series.name))
+                    tried.add(message.statement)
                     if reason := self._why_not(point, message, taken[key]):
                         account.leave_out(FAULTS, point, reason)
                     else:
@@ -151,15 +184,16 @@ class Selection:
                 account.leave_out(
                     FAULTS, f"{fault} {place}, its repeats", SAME_POLL, Effect.NONE, series.repeats
                 )
+                repeats += series.skipped_by(fault)
             is_tried = any(taken[fault, label, series.name, series.first_run] for fault in faults)
             if series.shifts and is_tried and not series.routine:
                 account.leave_out(BLIND_SPOTS, place, _SHIFTS)
+        self._keep(repeats, immortal, assumed)
         if self._single and (has_work or not self._on_disk):
             account.add(PAIRS if self._single.then else FAULTS, self._single)
             return [self._single]
-        for fault in self._faults:
-            if fault not in fitted and (fault in self._named or not has_work):
-                account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
+        for fault in (it for it in self._faults if it not in fitted and (it in self._named or not has_work)):
+            account.leave_out(BLIND_SPOTS, fault, self._why_unfit(fault, has_work))
         return points
 
     def pairs(
@@ -167,6 +201,7 @@ class Selection:
         recoveries: Mapping[Point, Sequence[tuple[Message, int]]],
         immortal: Collection[str],
         account: Account,
+        assumed: list[Repeat] | None = None,
     ) -> list[Point]:
         """Add each pair of faults to the coverage account, and return the pairs to try.
 
@@ -177,18 +212,18 @@ class Selection:
         ranks, seen = {}, Counter[tuple[str, str, str]]()
         for first, messages in recoveries.items():
             taken = Counter[tuple[str, str, str]]()
+            lasts = {name_of(message): nth for message, nth in messages}
             for (message, nth), fault in itertools.product(messages, self._faults):
                 for moment in _moments(fault, message) if message.side in self._sides[fault] else ():
                     second = Point(fault, message.source, message.target, moment, nth, regular=False)
                     pair, key = replace(first, regular=False, then=second), (fault, second.link, moment)
-                    if message.routine and seen[key]:
-                        account.leave_out(PAIRS, pair, _ROUTINE, Effect.NONE)
-                    elif (
-                        reason := _SAME_ATTEMPT
-                        if message.is_repeat
-                        else _why_needless(fault, message, immortal)
-                    ):
+                    alike = _why_routine(second, message, bool(seen[key])) if message.routine else ""
+                    if reason := _why_needless(fault, message, immortal):
                         account.leave_out(PAIRS, pair, reason, Effect.NONE)
+                    elif reason := _SAME_ATTEMPT if message.is_repeat else alike:
+                        account.leave_out(PAIRS, pair, reason, Effect.NONE)
+                        rank = ANY if nth == lasts[name_of(message)] else IRREGULAR
+                        self._keep([(Repeat(pair, reason, rank), message)], immortal, assumed)
                     elif reason := self._why_not(pair, message, taken[key]):
                         account.leave_out(PAIRS, pair, reason)
                     else:
@@ -207,6 +242,21 @@ class Selection:
         for point in points:
             account.tried(FAULTS, point)
         return points, account.gaps()
+
+    def _keep(
+        self,
+        repeats: Sequence[tuple[Repeat, Message]],
+        immortal: Collection[str],
+        assumed: list[Repeat] | None,
+    ) -> None:
+        """Add those repeats to `assumed` that apply to their messages, and that the user has selected."""
+        if assumed is not None:
+            assumed += [
+                it
+                for it, message in repeats
+                if not _why_needless(it.point.faults[-1].fault, message, immortal)
+                if not self._why_not(it.point, message, 0)
+            ]
 
     def _why_not(self, point: Point, message: Message, taken: int) -> str:
         """Return the reason for skipping a fault point, or "". taken: how many points with its name were chosen"""
@@ -251,13 +301,32 @@ def _moments(fault: str, message: Message) -> list[str]:
     return [message.label, *[message.label + SENT] * is_sent]
 
 
+def _why_routine(point: Point, message: Message, is_again: bool) -> str:
+    """Return why a fault at a routine message is assumed to repeat another, if it is."""
+    if point.fault == "crash" and point.before and not message.one_way:
+        return _SAME_CRASH
+    return _ROUTINE if is_again else ""
+
+
+def _after_work(runs: Sequence[Sequence[Message]]) -> set[tuple[Name, int]]:
+    """Return the names and numbers of the replies that, in every run, follow an exchange of the caller's work."""
+    found = []
+    for run in runs:
+        numbers, has_worked, places = Counter[Name](), dict[str, bool](), set[tuple[Name, int]]()
+        for message in (it for it in run if it.side == "reply"):
+            numbers[name := name_of(message)] += 1
+            if has_worked.get(message.source):
+                places.add((name, numbers[name]))
+            has_worked[message.source] = not (message.routine or message.is_repeat)
+        found.append(places)
+    return set.intersection(*found) if found else set()
+
+
 def _why_needless(fault: str, message: Message, immortal: Collection[str]) -> str:
     """Return why a fault does not apply to a message, if it does not."""
     match fault:
         case "crash" if message.source in immortal:
             reason = "the caller is no role that can be killed"
-        case "crash" if message.routine:
-            reason = "a routine exchange leaves nothing behind, so this equals a crash at the next exchange"
         case "restart" if message.target in immortal:
             reason = "the server is no role that can be killed"
         case "late-reply" if message.one_way:
@@ -289,17 +358,33 @@ class _Series:
     repeats: how many occurrences are not tried because they only repeat a poll
     regular: whether the exchange occurred in every run
     shifts:  whether the occurrences differ from each other, and their count also varies between runs
+    runs:    all messages of this name in each run, with the repeats
     """
 
     name: Name
     messages: Sequence[Message]
     numbers: Sequence[int]
-    distinct: bool
+    distinct: bool | Literal["changed"]
     repeats: int
     routine: bool
     regular: bool = False
     shifts: bool = False
     first_run: bool = False
+    runs: Sequence[Sequence[Message]] = ()
+
+    def rank(self, nth: int) -> int:
+        """Return the rank of an occurrence in the last round."""
+        fewest = min(map(len, self.runs))
+        return IRREGULAR if nth > fewest else LAST_OF_SERIES if nth == fewest else ANY
+
+    def skipped_by(self, fault: str) -> Iterator[tuple[Repeat, Message]]:
+        """Yield a fault for each repeated poll that is not among `numbers`."""
+        source, target, _, label = self.name
+        tried = set() if self.distinct else {*self.numbers}
+        for nth, message in enumerate(max(self.runs, key=len), 1):
+            if (message.is_repeat or not self.numbers) and nth not in tried:
+                point = Point(fault, source, target, label, nth, False, self.first_run)
+                yield Repeat(point, SAME_POLL, self.rank(nth)), message
 
 
 def _series(
@@ -311,6 +396,7 @@ def _series(
     """
     named, first = [*map(_by_name, runs)], _by_name(first_run)
     work = {name_of(it) for run in (first_run, *runs) for it in run if not it.routine}
+    changes = [_by_name([*_at_new_answers(run)]) for run in runs]
     for name in dict.fromkeys(name for run in named for name in run):
         seen = [run.get(name, []) for run in named]
         counts = {*map(len, seen)}
@@ -322,35 +408,69 @@ def _series(
         # Pools and timers decide when a routine exchange occurs, so no run owes one.
         routine, regular = name not in work, name in work and min(counts) > 0
         if is_fixed:
-            numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried)})
-            yield _Series(name, _merged(seen), numbers, False, most - len(numbers), routine, regular)
+            new = {it for run in changes for it in run.get(name, ())}
+            numbers = sorted({nth for run in seen for nth in _worth_trying(run, most_tried, new)})
+            yield _Series(
+                name, _merged(seen), numbers, False, most - len(numbers), routine, regular, runs=seen
+            )
             continue
-        seen = [[it for it in run if not it.is_repeat] for run in seen]
+        whole, seen = seen, [[it for it in run if not it.is_repeat] for run in seen]
         count = max(map(len, seen))
         shifts = min(map(len, seen)) < count and any(len({it.variant for it in run}) > 1 for run in seen)
         numbers = [*range(1, count + 1)]
-        yield _Series(name, _merged(seen), numbers, count < most, most - count, routine, regular, shifts)
+        yield _Series(
+            name, _merged(seen), numbers, count < most, most - count, routine, regular, shifts, runs=whole
+        )
+        changed = [run.get(name, []) for run in changes]
+        fewest = min(map(len, changed))
+        if numbers := sorted(
+            {nth for run in changed for nth, it in enumerate(run[:fewest], 1) if it.is_repeat}
+        ):
+            yield _Series(name, _merged(changed), numbers, "changed", 0, routine, runs=changed)
     for name, messages in first.items():
         count, *later = (sum(not it.is_repeat for it in run.get(name, ())) for run in (first, *named))
         if count > max(later):
             repeats = len(messages) - count
-            new = [it for it in messages if not it.is_repeat]
+            own = [it for it in messages if not it.is_repeat]
             # If the caller only polled for longer, the later runs have the same poll.
-            if max(later) and {it.variant for it in new} <= {it.variant for it in messages if it.is_repeat}:
+            if max(later) and {it.variant for it in own} <= {it.variant for it in messages if it.is_repeat}:
                 count, repeats = 0, len(messages)
             yield _Series(
-                name, new, range(1, count + 1), repeats > 0, repeats, name not in work, first_run=True
+                name,
+                own,
+                range(1, count + 1),
+                repeats > 0,
+                repeats,
+                name not in work,
+                first_run=True,
+                runs=[messages],
             )
 
 
-def _worth_trying(run: Sequence[Message], most_tried: int) -> Iterator[int]:
+def _at_new_answers(run: Sequence[Message]) -> Iterator[Message]:
+    """Yield the new answers of polls, and the requests that follow them."""
+    changes = Changes()
+    for it in run:
+        entry = {"source": it.source, "side": it.side, "number": it.exchange, "content": it.variant}
+        if not changes.is_repeat(
+            entry | {"harmless": it.harmless, "routine": it.routine, "one_way": it.one_way}
+        ):
+            yield it
+
+
+def _worth_trying(run: Sequence[Message], most_tried: int, new: Collection[Message]) -> Iterator[int]:
     """Yield the numbers of the exchanges to try, for a name that occurs equally often in every run.
 
     If there are few, all are tried, since they may come from different lines of code. If there are many, repeated
     exchanges are skipped. Only the last one in each series is tried, since it may come from the code after the loop.
+    So may those at a `new` answer.
     """
     for nth, (message, following) in enumerate(itertools.zip_longest(run, run[1:]), 1):
-        if len(run) <= most_tried or not (message.is_repeat and following and following.is_repeat):
+        if (
+            len(run) <= most_tried
+            or message in new
+            or not (message.is_repeat and following and following.is_repeat)
+        ):
             yield nth
 
 

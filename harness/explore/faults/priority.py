@@ -5,11 +5,11 @@ from __future__ import annotations
 import math
 import statistics
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import IntEnum
 from random import Random
 
-from crosswind.harness.explore.faults.points import Name, name_of
+from crosswind.harness.explore.faults.points import IRREGULAR, LAST_OF_SERIES, Name, Repeat, name_of
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.search.queue import Round
 from crosswind.nemesis.nemesis import CLIENT
@@ -58,6 +58,18 @@ def likely_first(points: Sequence[Point], seen: Iterable[Message], timers: Colle
     return sorted(ranked, key=lambda it: (it.first_run, it not in leading))
 
 
+def likeliest(points: Sequence[Point], seen: Sequence[Message], timers: Collection[Name]) -> set[Point]:
+    """Return the likeliest fault at each exchange."""
+    # A reply is numbered among those with its outcome, so its number need not be that of its request.
+    replied = {(it.link, it.request) for it in points if it.message[0] == "reply"}
+    firsts: dict[object, Point] = {}
+    for point in likely_first(points, seen, timers):
+        side, label = point.message
+        if side == "reply" or (point.link, point.request) not in replied:
+            firsts.setdefault((point.link, label, point.nth), point)
+    return {*firsts.values()}
+
+
 def in_rounds(
     points: Sequence[Point], seen: Sequence[Message], timers: Collection[Name], draws: Random | None
 ) -> list[tuple[int, Point]]:
@@ -65,23 +77,33 @@ def in_rounds(
 
     draws: shuffles the rounds after the first
     """
-    kinds, rounds, begun = _kinds(seen, timers), list[tuple[int, Point]](), set[object]()
-    # A reply is numbered among those with its outcome, so its number need not be that of its request.
-    replied = {(it.link, it.request) for it in points if it.message[0] == "reply"}
+    kinds, rounds, firsts = _kinds(seen, timers), list[tuple[int, Point]](), likeliest(points, seen, timers)
     for point in likely_first(points, seen, timers):
-        side, label = point.message
-        kind = kinds.get((point.source, point.target, side, label), _Kind.WRITE)
-        exchange = point.link, label, point.nth
-        is_first = exchange not in begun and (side == "reply" or (point.link, point.request) not in replied)
-        begun.add(exchange)
+        kind = kinds.get((point.source, point.target, *point.message), _Kind.WRITE)
         if point.first_run or point.later:
             number = Round.LAST
         elif kind is _Kind.WRITE:
-            number = Round.FIRST if is_first else Round.WRITES
+            number = Round.FIRST if point in firsts else Round.WRITES
         else:
             number = Round.READS if kind is _Kind.READ else Round.REST
         rounds.append((number, point))
     return sorted(rounds, key=lambda it: (it[0], draws.random() if draws and it[0] else 0))
+
+
+def with_ranks(
+    repeats: Sequence[Repeat], seen: Sequence[Message], timers: Collection[Name]
+) -> Iterator[Repeat]:
+    """Yield assumed repeats with their final ranks. The likeliest fault at the end of each series gets 0 or less."""
+    by_point, begun = {it.point: it for it in repeats}, set[object]()
+    for point in likely_first([*by_point], seen, timers):
+        repeat, exchange = by_point[point], (point.link, point.request, point.nth)
+        if point.fault in _SLOW or point.first_run:
+            yield repeat._replace(rank=repeat.rank + IRREGULAR)
+        elif repeat.rank <= LAST_OF_SERIES and point.nth > 1 and exchange not in begun:
+            begun.add(exchange)
+            yield repeat._replace(rank=repeat.rank - LAST_OF_SERIES)
+        else:
+            yield repeat
 
 
 class Costs:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from crosswind.harness.explore.faults.points import Name, name_of
@@ -12,6 +12,7 @@ from crosswind.reports.exploration.result import Message
 
 # Source, target and label of a request, or of a message that the server pushed.
 Call = tuple[str, str, str]
+RETRY = "the same request"
 _FAILED = re.compile(r" -> (error|5\d\d)$")
 
 
@@ -39,6 +40,17 @@ def after_the_fault(run: Sequence[Message]) -> Iterator[tuple[Message, int]]:
         nth[name_of(message)] += 1
         if message.exchange not in injected:
             yield message, nth[name_of(message)]
+
+
+def reaction(run: Sequence[Message], timers: Collection[Name]) -> str:
+    """Return the label of the caller's first request after a run's fault, or RETRY if it sends the same again."""
+    struck = next((it.exchange for it in run if it.fault), None)
+    if not (asked := next((it for it in run if it.exchange == struck), None)):
+        return ""
+    for it, _ in after_the_fault(run):
+        if (it.source, it.side) == (asked.source, "request") and not (it.routine or name_of(it) in timers):
+            return RETRY if (it.label, it.variant) == (asked.label, asked.variant) else it.label
+    return ""
 
 
 def added_by_recovery(

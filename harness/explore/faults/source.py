@@ -3,7 +3,7 @@
 A trial runs the scenario with a fault, and then without a fault. The next fault is injected only after that, because a
 new fault could hide the damage from the previous one. For example, a crash would restart a broken process.
 
-Trials that pass share one cluster. No trial depends on another, so trials can run in any order.
+Trials that pass share one cluster. They are assumed not to depend on each other, and the last round tests that.
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Protocol
 
-from crosswind.harness.explore.faults.points import Name, Selection
-from crosswind.harness.explore.faults.priority import Costs, in_rounds
-from crosswind.harness.explore.faults.recovery import added_by_recovery, after_the_fault
+from crosswind.harness.explore.faults.points import Name, Repeat, Selection
+from crosswind.harness.explore.faults.priority import Costs, in_rounds, likeliest, with_ranks
+from crosswind.harness.explore.faults.recovery import RETRY, added_by_recovery, after_the_fault, reaction
 from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
+from crosswind.harness.explore.search.assumed import LastRound
 from crosswind.harness.explore.search.confirm import confirm
 from crosswind.harness.explore.search.options import IN_ANOTHER_SHARD, Options
 from crosswind.harness.explore.search.progress import Progress
@@ -27,6 +28,8 @@ from crosswind.harness.explore.search.queue import Round
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.result import FAULTS, PAIRS, Exploration, Message, Outcome, Point, Trial
+
+_AS_ON_FRESH = "it was tried after other faults, which are assumed not to change how the program handles it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +46,12 @@ class Exchanges:
 
 
 class FaultPlanner(Protocol):
-    """Finds the faults to try, for a scenario with assertions or for an action that the stores judge."""
+    """Finds the faults to try, for a scenario with assertions or for an action that the stores judge.
+
+    assumed: the faults that it has left to the last round
+    """
+
+    assumed: list[Repeat]
 
     def survey(self, selection: Selection) -> Exchanges:
         """Make the runs without faults, and enter their faults in the account."""
@@ -54,9 +62,12 @@ class FaultPlanner(Protocol):
     def record(self, point: Point, made: Attempt) -> None:
         """Enter a finished trial in the result."""
 
+    def refresh(self) -> None:
+        """Make the programs forget all earlier faults."""
+
 
 class FaultSource:
-    """Gives the single faults by their rounds, then those of later runs, and then pairs of faults."""
+    """Gives the single faults by their rounds, then those of later runs, pairs of faults, and assumed repeats."""
 
     def __init__(
         self,
@@ -83,10 +94,14 @@ class FaultSource:
         # For second faults: the run of each fault that has passed, and the time that pairs have taken.
         self._passed: dict[Point, list[Message]] = {}
         self._pairs_s = 0.0
+        self._last = LastRound(result, progress, options)
+        # The likeliest fault at each exchange with its round, and how the caller has handled it after other faults.
+        self._likeliest: dict[Point, int] = {}
+        self._reactions: dict[Point, tuple[Outcome, str]] = {}
 
     @property
     def is_done(self) -> bool:
-        return self._has_planned_all and not (self._lines or self._under_way)
+        return self._has_planned_all and not (self._lines or self._under_way or self._last)
 
     @property
     def first_round_left(self) -> int:
@@ -97,7 +112,9 @@ class FaultSource:
             return Round.FIRST
         if self._lines:
             return min(map(self._rank, self._lines))[0]
-        if self._has_planned_all or self._under_way:
+        if self._has_planned_all:
+            return self._last.due()
+        if self._under_way:
             return None
         return Round.LAST if self._passed else Round.WRITES
 
@@ -107,8 +124,13 @@ class FaultSource:
         return line[0] if is_fixed else min(line[0] + self._costs.delay(point), Round.LAST - 1), place
 
     def next(self) -> Plan | None:
+        if self._has_planned_all and not self._lines:
+            plan = self._last.take()
+            self._under_way += bool(plan)
+            return plan
         if not self._lines:
             self._plan()
+            self._put_last()
             return None
         _, point = self._lines[line := min(self._lines, key=self._rank)].popleft()
         if not self._lines[line]:
@@ -136,6 +158,22 @@ class FaultSource:
         for point in (it for it in points if it not in ours):
             result.account.leave_out(FAULTS, point, IN_ANOTHER_SHARD, Effect.NONE)
         self._add([*ours], (it for it in rounds if it[1] in ours))
+        numbers = {it: number for number, it in rounds}
+        self._likeliest |= {
+            it: numbers[it] for it in likeliest(points, seen, self._exchanges.timers) if not it.first_run
+        }
+
+    def _put_last(self) -> None:
+        """Move the planner's assumed repeats to the last round."""
+        assert self._exchanges
+        options, seen = self._options, [it for run in self._exchanges.usual for it in run]
+        for point, assumption, rank in with_ranks(self._planner.assumed, seen, self._exchanges.timers):
+            if point not in self._places and (
+                point.then or options.is_in_shard(f"{self._result.scenario}: {point}")
+            ):
+                plan = Plan(replace(point, regular=False), runner=self._runner.number, assumption=assumption)
+                self._last.add(replace(plan, is_for_jobs=options.assumed == "all"), rank)
+        self._planner.assumed.clear()
 
     def _add(self, planned: Sequence[Point], in_order: Iterable[tuple[int, Point]]) -> None:
         self._places |= {point: place for place, point in enumerate(planned, len(self._places))}
@@ -160,7 +198,9 @@ class FaultSource:
                 (it, nth) for it, nth in after_the_fault(run) if (it.exchange, it.side) not in taken
             ]
         for messages in (added, others):
-            yield from self._selection.pairs(messages, self._runner.cluster.immortal(), self._result.account)
+            yield from self._selection.pairs(
+                messages, self._runner.cluster.immortal(), self._result.account, self._planner.assumed
+            )
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         assert plan.point
@@ -177,6 +217,8 @@ class FaultSource:
 
     def _run(self, plan: Plan) -> Attempt:
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
+        if plan.assumption == _AS_ON_FRESH:
+            self._planner.refresh()
         return attempt(self._runner, plan)
 
     def symptoms(self, trial: Trial) -> set[object]:
@@ -184,9 +226,23 @@ class FaultSource:
 
     def learn(self, plan: Plan, made: Attempt) -> None:
         point, trial = plan.point, made.trial
-        assert point
-        self._planner.record(point, made)
+        assert point and self._exchanges
         self._under_way -= 1
+        handling = trial.outcome, reaction(made.faulted, self._exchanges.timers)
+        if plan.assumption:
+            self._last.learn(plan, trial, differs=self._reactions.get(point, handling) != handling)
+            if not trial.is_assumed:
+                self._result.trials[:] = [it for it in self._result.trials if it.name != trial.name]
+                self._places.setdefault(point, len(self._places))
+                self._planner.record(point, made)
+            return
+        self._planner.record(point, made)
+        self._last.note(trial)
+        if point in self._likeliest and made.was_hit and trial.outcome in (Outcome.OK, Outcome.CLIENT_ERROR):
+            self._reactions[point] = handling
+            fresh = Plan(replace(point, regular=False), runner=plan.runner, assumption=_AS_ON_FRESH)
+            # A caller that did not retry may have had no retries left.
+            self._last.add(fresh, 1 + self._likeliest[point] + (handling[1] == RETRY))
         self._first_round.discard(point)
         if point.later and trial.outcome is Outcome.NOT_HIT:
             self._absent.add(point.exchange)
@@ -202,4 +258,5 @@ class FaultSource:
 
     def close(self) -> None:
         self._result.first_round_done = not self.first_round_left
-        self._result.trials.sort(key=lambda it: self._places[it.point])
+        self._last.close()
+        self._result.trials.sort(key=lambda it: -1 if it.order else self._places.get(it.point, -1))

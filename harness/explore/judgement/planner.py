@@ -5,13 +5,17 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 
-from crosswind.harness.explore.faults.points import Selection, name_of
+from crosswind.harness.explore.faults.later import LaterExchanges
+from crosswind.harness.explore.faults.points import ANY, IRREGULAR, Repeat, Selection, name_of
+from crosswind.harness.explore.faults.recovery import calls_in
 from crosswind.harness.explore.faults.source import Exchanges
+from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.runner import SILENCES, CaseRunner
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.background import statement_of
+from crosswind.harness.explore.running.runner import LATER_RUNS
 from crosswind.nemesis.nemesis import CLIENT
-from crosswind.reports.account import Effect
+from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.result import (
     FAULTS,
     PAIRS,
@@ -37,10 +41,11 @@ _PATIENT = "the caller was seen to keep waiting on this link, while other reques
 
 
 class CasePlanner:
-    """Lists the exchanges of an action. is_thinned: whether to skip faults that are probably redundant"""
+    """Lists the exchanges of an action. is_thinned: whether probably redundant faults wait for the last round"""
 
     def __init__(self, runner: CaseRunner, result: Exploration, *, is_thinned: bool) -> None:
         self._runner, self._result, self._is_thinned = runner, result, is_thinned
+        self.assumed: list[Repeat] = []
 
     def survey(self, selection: Selection) -> Exchanges:
         runner, result = self._runner, self._result
@@ -48,19 +53,32 @@ class CasePlanner:
         usual = self._without_background(runs)[-2:]
         seen, idle = [it for run in usual for it in run], runner.bench.idle
         polls = {name_of(it) for it in (*seen, *idle) if it.is_repeat}
-        points = selection.plan(usual, runner.cluster.immortal(), result.account, (), polls)
+        points = selection.plan(usual, runner.cluster.immortal(), result.account, (), polls, self.assumed)
         result.assume(
             f"a bug needs at most {'one fault' if runner.rig.options.depth == 1 else 'two faults'}",
             "what an action does without faults is right, and so is doing it twice when it is sent twice",
             "a value that varies without faults, such as a new id, is right",
-            "each run of an action from the same state has the same exchanges",
+            "an exchange does not occur without faults if no run without faults had it",
         )
         if not selection.is_single:
-            why_not = _thinning(points, seen, idle, runner.bench.kinds, is_thinned=self._is_thinned)
+            has_files = any(
+                it.store in ("file", "sqlite") for run in runner.expected.alone for it in run.state
+            )
+            why_not = _thinning(
+                points, seen, idle, runner.bench.kinds, is_thinned=self._is_thinned, has_files=has_files
+            )
             for point in filter(why_not, points):
                 result.account.leave_out(FAULTS, point, why_not(point), Effect.NONE)
+                self.assumed.append(Repeat(point, why_not(point), ANY if point.regular else IRREGULAR))
+            unprompted = selection.plan(runs[-2:], runner.cluster.immortal(), Account(), (), polls)
+            known = {*points, *(it.point for it in self.assumed)}
+            self.assumed += [Repeat(it, _UNPROMPTED, IRREGULAR) for it in unprompted if it not in known]
+            self.assumed[:] = [it for it in self.assumed if not _is_own_request(it.point, runner.bench.kinds)]
             # A caller that does not give up on a hang does not on a late reply either, so the hangs come first.
             points = sorted((it for it in points if not why_not(it)), key=lambda it: it.fault == "late-reply")
+        self._later = LaterExchanges(runs[0], runs[-2:], calls_in(idle), self.assumed)
+        self._names = {name_of(it) for run in (*runs[-2:], idle) for it in run}
+        self._has_news = any(map(self._is_news, runs))
         return Exchanges(points, usual, {name_of(it): it.is_repeat or it.routine for it in idle})
 
     def _without_background(self, runs: Sequence[Sequence[Message]]) -> list[list[Message]]:
@@ -81,13 +99,44 @@ class CasePlanner:
         return [[it for it in run if it.exchange not in timers] for run in runs]
 
     def later(self, selection: Selection) -> list[Point]:
-        return []
+        """Look for exchanges that only some runs have. A reset of the stores leaves a program's memory as it is."""
+        runner, account, points = self._runner, self._result.account, list[Point]()
+        for _ in range(LATER_RUNS if self._has_news else 0):
+            expected = runner.expected
+            run = expected.controls.good_run(expected.case.actions).messages
+            background = runner.cluster.traffic.background.beside([[it.messages for it in expected.alone]])
+            if self._is_news(own := [it for it in run if statement_of(it) not in background]):
+                own = [it for it in own if not (it.routine or _is_own_request(it, runner.bench.kinds))]
+                points += self._later.join(own, selection, runner.cluster.immortal(), account)
+        self._has_news = False
+        return points
+
+    def _is_news(self, run: Sequence[Message]) -> bool:
+        """Tell whether a run has a name that the plan lacks, apart from the exchange that a fault has hit."""
+        hit, stores = {it.exchange for it in run if it.fault}, self._runner.bench.kinds
+        own = (it for it in run if not (it.routine or it.exchange in hit or _is_own_request(it, stores)))
+        return any(name_of(it) not in self._names for it in own)
+
+    def refresh(self) -> None:
+        runner = self._runner
+        case = runner.expected.case
+        if runner.bench.programs or runner.rig.keeps_cluster:
+            runner.bench.recovery.take(case, Step.RESTART)
+            runner.expected.controls.good_run(case.actions)
+        else:  # a scenario may keep a client for each cluster
+            runner.rig.verify()
+            runner.cluster.end()
 
     def record(self, point: Point, made: Attempt) -> None:
+        self._has_news |= not point.later and self._is_news(made.faulted)
         if made.trial.outcome is Outcome.WAITED:
             self._result.account.leave_out(PAIRS if point.then else FAULTS, point, _PATIENT, Effect.NONE)
         else:
             self._result.record(made.trial)
+
+
+def _is_own_request(point: Point | Message, stores: Collection[str]) -> bool:
+    return point.source == CLIENT and point.target not in stores
 
 
 def _thinning(
@@ -97,6 +146,7 @@ def _thinning(
     stores: Collection[str],
     *,
     is_thinned: bool,
+    has_files: bool,
 ) -> Callable[[Point], str]:
     """Return a function that gives the reason for skipping a fault point, or "" if the point must be tried."""
     replies = [it for it in seen if it.side == "reply" or it.one_way]
@@ -116,7 +166,7 @@ def _thinning(
     chosen = {(it.fault, it.link): it for it in ranked}
 
     def why_not(point: Point) -> str:
-        if point.source == CLIENT and point.target not in stores:
+        if _is_own_request(point, stores):
             return _OWN_REQUEST
         is_idle = (point.source, point.target, *point.message) in timers
         if is_idle and point.nth > (_TIMER_TRIALS if is_write(point) else 1):
@@ -125,9 +175,13 @@ def _thinning(
             return ""
         if is_idle and point.fault not in ("lose-reply", *_ONCE_A_LINK):
             return _AT_A_TIMER
-        return _SAME_CRASH if point.fault == "crash" and point.before else why_alike(point)
+        return why_alike(point)
 
     def why_alike(point: Point) -> str:
+        if point.fault == "crash" and has_files and (is_write(point) or not point.before):
+            return ""  # a file may change between any two exchanges
+        if point.fault == "crash" and point.before:
+            return _SAME_CRASH
         if point.fault in _ONCE_A_LINK or (point.fault in SILENCES and not is_write(point)):
             return "" if chosen[point.fault, point.link] is point else _BY_THE_LINK
         return "" if is_write(point) or point.fault in ("lose-reply", "error-reply") else _AT_A_READ

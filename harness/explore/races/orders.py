@@ -5,10 +5,8 @@ the points at which another actor could have run instead. Each such point gives 
 
 A switch stops an actor that could continue. The first round stops each actor where it has read and is about to write.
 Switches at other conflicting steps (which use another actor's table or key) follow, and slow replies. An order without
-conflicts is still tried, since views and triggers can hide tables. If actors run the same function, only orders in
-which the first of them starts first are tried. Faults are tried before the orders with two switches.
-
-No faults are injected into orders marked `*` or `&`, or at exchanges that occur only in a cluster's first run.
+conflicts is still tried, since views and triggers can hide tables. Faults are tried before the orders with two
+switches, and only in orders that have no mark but `~`. Orders that seem to repeat others wait for the last round.
 """
 
 from __future__ import annotations
@@ -20,16 +18,29 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 
+from crosswind.clusters.facts import Facts
 from crosswind.harness.explore.search.queue import Round
 from crosswind.harness.scripted.schedule import MOST_POLLS, NAMES, POLLING_S, Choice
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.account import Account, Effect
-from crosswind.reports.exploration.order import AT_ONCE, RACE, SLOW, TO_ITS_END, WITH, spell_order
+from crosswind.reports.exploration.order import (
+    AT_ONCE,
+    QUEUED,
+    RACE,
+    SLOW,
+    SLOW_PUSH,
+    STARTS,
+    TO_ITS_END,
+    WITH,
+    spell_order,
+)
 from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, ORDERS, Point
 
 FIRST = "the first order"
 NOT_SEEN_TO_GIVE_UP = "was not seen to give up"
-_ALIKE = "an equal function starts there in another order"
+ALIKE = "an equal function starts there in another order"
+_MID_RETRY = "the others go on in the middle of a long retry, as they do near its end in another order"
+_IDLE_ROUND = "a worker has found nothing to do, and the rest is as in an order without that"
 # How often steps are released at once.
 SAMPLES = 30
 _SAMPLED = (
@@ -42,7 +53,9 @@ _OF_FILES = (
 # Of a retry with up to so many further requests, the others go on after each. Of a longer one, before the last few.
 _FEW_POLLS, _LAST_POLLS = 10, 3
 # The ranks of orders with a mark. Those without one have 0 to 3 for each switch.
-_RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4}
+_RANKS = {TO_ITS_END: -1, SLOW: 8, AT_ONCE: 4, STARTS: 8, SLOW_PUSH: 5, QUEUED: 5}
+# The rank of an order in which a periodic worker goes early.
+_EARLY = 3
 # The server, the table or key (None: any), and whether the step writes it.
 _Access = tuple[str, int | None, bool]
 
@@ -55,7 +68,7 @@ class Order:
     rank: a sort key. It is lower if the switches occur at conflicting steps
     seen: the steps of the earlier trial from which this order was derived, as (turn, label) pairs
     at, actor: this order repeats the first `at` of those steps, and then gives the turn to `actor`
-    is_likely: whether it belongs to the first round
+    is_likely: whether it belongs to the first round. assumption: why it belongs to the last round, if it does
     """
 
     switches: int = 0
@@ -65,6 +78,7 @@ class Order:
     at: int = 0
     actor: str = ""
     is_likely: bool = field(default=False, compare=False)
+    assumption: str = field(default="", compare=False)
 
     @property
     def round(self) -> int:
@@ -97,6 +111,7 @@ class Orders:
 
     by_rounds: whether likely orders go before those with fewer switches. draws: shuffles the rounds after the first
     has_files: whether the actors change files, which they may do after any step
+    assumed: the orders for the last round, until the source takes them
     """
 
     def __init__(
@@ -109,7 +124,7 @@ class Orders:
         draws: Random | None = None,
         has_files: bool = False,
     ) -> None:
-        self._has_files = has_files
+        self._has_files, self.assumed = has_files, list[Order]()
         self._by_rounds, self._draws = by_rounds, draws
         self._most, self._account, self.fault = most_switches, account, fault
         self._unit = FAULTS if fault else ORDERS
@@ -165,11 +180,14 @@ class Orders:
 
     def tried(self, order: Order, choices: Sequence[Choice]) -> None:
         """Note that an order was followed, and add the orders that branch off it after its prescribed steps."""
-        if not self.fault:  # the outcome of a fault's trial decides its entry
+        if not (self.fault or order.assumption):  # the outcome of a fault's trial decides its entry
             self._account.tried(ORDERS, order)
         if not choices:
             return
-        if AT_ONCE in order.beginning:
+        if order.assumption:
+            if AT_ONCE not in order.beginning and not choices[order.at].is_endless:
+                self._branch(order, choices)
+        elif AT_ONCE in order.beginning:
             self._account.leave_out(ORDERS, order, _OF_FILES if self._has_files else _SAMPLED)
         elif choices[order.at].is_endless:
             self._note_endless(choices[order.at])
@@ -180,7 +198,10 @@ class Orders:
         return f"{RACE} {order}{WITH}{self.fault}" if self.fault else str(order)
 
     def _add(self, order: Order) -> None:
-        if order.switches <= self._most:
+        if order.switches <= self._most and order.assumption:
+            self._account.leave_out(self._unit, self._case(order), order.assumption, Effect.NONE)
+            self.assumed.append(order)
+        elif order.switches <= self._most:
             self._account.add(self._unit, self._case(order))
             if not self._by_rounds:
                 key: tuple[float, ...] = order.switches, not order.is_likely
@@ -211,19 +232,26 @@ class Orders:
             for access in accesses[at]:
                 spans[choice.actor].setdefault(access, [at, at])[1] = at
         spent = [0, *itertools.accumulate(it.switches for it in choices)]
-        branches = []
+        branches, idle_from = [], _after_idle_round(choices)
         for at in range(order.at, len(choices)):
             choice = choices[at]
-            for mark, cost, steps, turn in self._marked(choices, at, seen):
-                rank = order.rank + _RANKS[mark]
-                switches = max(spent[at] + cost, int(mark == AT_ONCE))
-                new = Order(switches, rank, next(self._numbers), steps, len(steps), turn)
-                self._add(replace(new, is_likely=self._has_files and mark == AT_ONCE and not at))
+            assumption = order.assumption or (_IDLE_ROUND if at >= idle_from else "")
+            for new in self._marked(choices, at, seen, is_assumed=bool(assumption)):
+                switches = max(spent[at] + new.switches, int(AT_ONCE in new.seen[-1][0]) if new.seen else 0)
+                why = assumption or new.assumption
+                self._add(replace(new, switches=switches, rank=order.rank + new.rank, assumption=why))
             if order.actor and at == order.at:  # the trial that it branches from has added the other actors
                 continue
             if choice.poll and choice.poll[1:] not in self._endless and _lets_others_go(choices, at):
                 turn = choice.poll[0] + TO_ITS_END
-                self._add(Order(spent[at], _RANKS[TO_ITS_END], next(self._numbers), seen, at, turn))
+                self._add(
+                    Order(
+                        spent[at], _RANKS[TO_ITS_END], next(self._numbers), seen, at, turn, False, assumption
+                    )
+                )
+            for actor in (it for it in choice.early if it != choice.actor and not self.fault):
+                switches, rank = spent[at] + bool(choice.running), order.rank + _EARLY
+                self._add(Order(switches, rank, next(self._numbers), seen, at, actor, False, assumption))
             for actor in (it for it in (*choice.ready, *choice.alike) if it != choice.actor):
                 is_switch = choice.running not in ("", actor)
                 if spent[at] + is_switch > self._most:
@@ -234,8 +262,8 @@ class Orders:
                 follows = _conflict(past, coming) or _conflict(past, accesses[at], or_reads=True)
                 rank = order.rank + is_switch * (2 * (not _conflict(accesses[at], coming)) + (not follows))
                 new = Order(spent[at] + is_switch, rank, next(self._numbers), seen, at, actor)
-                if actor in choice.alike:
-                    self._account.leave_out(self._unit, self._case(new), _ALIKE, Effect.NONE)
+                if assumption or actor in choice.alike:
+                    self._add(replace(new, assumption=assumption or ALIKE))
                 else:
                     branches.append(new)
         likely = _likeliest(branches, choices) if order.is_likely and not order.switches else set()
@@ -243,36 +271,62 @@ class Orders:
             self._add(replace(new, is_likely=new.number in likely))
 
     def _marked(
-        self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]]
-    ) -> Iterator[tuple[str, int, list[tuple[str, str]], str]]:
-        """Yield the variants of a step: with fewer polls before it, with a slow reply, or together with another step.
-
-        Each variant is (its mark in the order notation, its number of switches, the preceding steps, the last turn).
-        """
+        self, choices: Sequence[Choice], at: int, seen: list[tuple[str, str]], *, is_assumed: bool
+    ) -> Iterator[Order]:
+        """Yield the variants of a step that have a mark, or fewer polls. Their switches and ranks count from it."""
         choice = choices[at]
+
+        def variant(mark: str, switches: int, turn: str, *between: tuple[str, str]) -> Order:
+            steps = [*seen[:at], *between]
+            return Order(switches, _RANKS[mark], next(self._numbers), steps, len(steps), turn)
+
         counts = range(len(choice.polls) - 1)
         is_long_retry = len(choice.polls) > _FEW_POLLS and not choice.is_varied
-        for count in counts[-_LAST_POLLS:] if is_long_retry else counts:
-            polls = [(choice.actor, label) for label in choice.polls[:count]]
-            yield TO_ITS_END, 0, [*seen[:at], *polls], choice.actor
+        for count in counts:
+            new = variant(TO_ITS_END, 0, choice.actor, *((choice.actor, it) for it in choice.polls[:count]))
+            yield (
+                replace(new, assumption=_MID_RETRY)
+                if is_long_retry and count in counts[:-_LAST_POLLS]
+                else new
+            )
         if choice.mark or not choice.is_request:
             return
         if choice.request and choice.request.may_be_slow:
-            yield SLOW, choice.switches + 1, seen[:at], choice.actor + SLOW
+            yield variant(SLOW, choice.switches + 1, choice.actor + SLOW)
+        if self.fault:
+            return
+        for mark in choice.delays:
+            yield variant(mark, choice.switches + 1, choice.actor + mark)
+        for actor in choice.overtakers:
+            yield variant(STARTS, choice.switches + 1, actor, (choice.actor + STARTS, "starts"))
         # The step at which each other actor is held. It may come much later in this order.
         held = {it.actor: it for it in reversed(choices[at + 1 :])}
         for other in (
-            it for it in held.values() if not self.fault and _may_overlap(choice, it, self._has_files)
+            it for it in held.values() if not is_assumed and _may_overlap(choice, it, self._has_files)
         ):
             pair = frozenset((it.actor, it.label, _nth_write(choices, it)) for it in (choice, other))
             if pair not in self._paired:
                 self._paired.add(pair)
-                yield (
-                    AT_ONCE,
-                    choice.switches,
-                    [*seen[:at], (choice.actor + AT_ONCE, choice.label)],
-                    other.actor,
+                new = variant(AT_ONCE, choice.switches, other.actor, (choice.actor + AT_ONCE, choice.label))
+                # Within transactions, the orders with lock waits show most of what an overlap can.
+                is_late = not (
+                    self._has_files
+                    or any(it.request and it.request.facts["autocommits"] for it in (choice, other))
                 )
+                yield replace(
+                    new, is_likely=self._has_files and not at, rank=_RANKS[SLOW] + 1 if is_late else new.rank
+                )
+
+
+def _after_idle_round(choices: Sequence[Choice]) -> int:
+    """Return the step before which a worker that went early has ended a whole round without effect, or the length."""
+    for at, first in enumerate(choices):
+        if first.actor in first.early:
+            turn = [*next(itertools.groupby(choices[at:], lambda it: it.turn))[1]]
+            is_over = all(first.actor not in it.ready + it.early for it in choices[at + len(turn) :][:1])
+            if not first.mark and is_over and all(it.request and it.request.is_fruitless for it in turn):
+                return at + len(turn)
+    return len(choices)
 
 
 def _likeliest(branches: Sequence[Order], choices: Sequence[Choice]) -> set[int]:
@@ -347,12 +401,23 @@ def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
         and (first.label == second.label or a["source"] == b["source"] == CLIENT)
     ):
         return True
-    is_pair = (
-        first.actor != second.actor and a["target"] == b["target"] and a["autocommits"] and b["autocommits"]
-    )
+    if (
+        first.actor == second.actor
+        or a["target"] != b["target"]
+        or not (a["is_compound"] or b["is_compound"])
+    ):
+        return False
     # The second may have found nothing to do only because the first had ended.
-    both_write = not first.request.is_fruitless and (b["writes"] or b["is_compound"])
-    return bool(is_pair and both_write and (a["is_compound"] or b["is_compound"]))
+    may_write = a["calls_function"] or not first.request.is_fruitless
+    return may_write and (_may_disturb(a, b) or _may_disturb(b, a))
+
+
+def _may_disturb(write: Facts, compound: Facts) -> bool:
+    """Tell whether a statement's effect can show in the middle of one that reads and writes."""
+    if not (compound["is_compound"] and (write["writes"] or write["is_compound"])):
+        return False
+    is_seen_by_function = write["calls_function"] or write["label"].startswith("COMMIT")
+    return bool(write["autocommits"] or (compound["calls_function"] and is_seen_by_function))
 
 
 def _nth_write(choices: Sequence[Choice], choice: Choice) -> int:

@@ -85,7 +85,7 @@ def single_trial(text: str) -> tuple[str, Point | None] | None:
 def describe_order(trial: Trial, trace: Trace) -> Trial:
     """Store in a trial the order that its run had, and return the trial."""
     trial.order, trial.steps = spell_order(it.turn for it in trace.choices), trace.steps
-    trial.switches = sum(it.is_switch for it in trace.steps)
+    trial.switches = sum(it.is_switch + bool(it.delays) for it in trace.steps)
     trial.longest_hold_s, trial.guesses = trace.longest_hold_s, [*trace.doubts]
     return trial
 
@@ -139,6 +139,7 @@ class OrderRunner:
             if plan.point
             else runner.plain_trial(brief=plan.is_brief)
         )
+        scenario.order = self._warm_up
         return Attempt(trial, trace=scenario.traces[0] if scenario.traces else Trace())
 
     def close(self) -> None:

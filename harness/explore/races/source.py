@@ -8,11 +8,12 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from crosswind.clusters.proxies.gate import GAVE_UP
-from crosswind.harness.explore.faults.points import Selection
-from crosswind.harness.explore.races.orders import SAMPLES, Order, Orders
+from crosswind.harness.explore.faults.points import ANY, Repeat, Selection
+from crosswind.harness.explore.races.orders import ALIKE, SAMPLES, Order, Orders
 from crosswind.harness.explore.races.scenario import describe_order, single_trial
 from crosswind.harness.explore.races.timers import Timers
 from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
+from crosswind.harness.explore.search.assumed import LastRound
 from crosswind.harness.explore.search.confirm import confirm
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
@@ -22,9 +23,10 @@ from crosswind.reports.account import NOT_REACHED, Account, Effect
 from crosswind.reports.exploration.grouping import symptoms_of
 from crosswind.reports.exploration.order import (
     AT_ONCE,
+    MARKS,
     RACE,
     REPLAYS,
-    TO_ITS_END,
+    SLOW,
     WITH,
     overlaps,
     parse_order,
@@ -48,7 +50,7 @@ _ASSUMED = (
     "a request is atomic, unless it is SQL that both reads and writes",
     "after `together`, no order matters for reads, for the test's own threads, or for a service that has a call",
 )
-_ONE_SWITCH = f"a fault needs at most one switch, and no order with {TO_ITS_END} or {AT_ONCE}"
+_ONE_SWITCH = f"a fault needs at most one switch, and no order with another mark than {SLOW}"
 _SAME_BEGINNING = "an order that begins alike has this fault, and the orders of its recovery were listed"
 _HELD = "it failed while the others waited for a poll to end, perhaps since a timeout had expired"
 _NOT_REPEATED = "the order did not repeat; timers or earlier runs may change the steps"
@@ -89,8 +91,15 @@ class RaceSource:
         # The trials that passed, with their steps, to show the nearest beside a failure.
         self._passed: list[Trial] = []
         self._timers, self._spent_s = Timers(), 0.0
-        self.is_done, self.first_round_left = False, 1
+        self._has_finished, self.first_round_left = False, 1
+        self._last = LastRound(result, progress, options)
+        self._assumed: dict[Plan, tuple[Orders, Order]] = {}
         progress.total += 1
+
+    @property
+    def is_done(self) -> bool:
+        has_failed = self._ends_at_failure and self._result.failures
+        return self._has_finished and bool(has_failed or self._result.stopped or not self._last)
 
     def begin_with(self, warm_up: Trial, trace: Trace) -> None:
         """Learn from a run in the first order that was no trial."""
@@ -100,11 +109,15 @@ class RaceSource:
     def due(self) -> int | None:
         if self.is_done:
             return None
+        if self._has_finished:
+            return self._last.due()
         return self._orders.next_round if self._orders else Round.WRITES
 
     def next(self) -> Plan | None:
         if self._single:
             return Plan(self._single[1], self._single[0])
+        if self._has_finished:
+            return self._last.take()
         if self._faults and (self._orders.next_switches > 1 or not self._orders or self._why_stop()):
             self._plan_faults(self._faults)
         if plan := self._next_fault():
@@ -119,9 +132,11 @@ class RaceSource:
     def _plan_faults(self, faults: Selection) -> None:
         """Plan each fault at each exchange of the orders that passed."""
         result, self._faults = self._result, None
-        for passed in (it for it in result.having(Outcome.OK) if not {AT_ONCE, TO_ITS_END} & {*it.order}):
-            listed = Account()
-            points = faults.plan([passed.messages], self._runner.cluster.immortal(), listed)
+        for passed in (it for it in result.having(Outcome.OK) if not ({*MARKS} - {SLOW}) & {*it.order}):
+            listed, assumed = Account(), list[Repeat]()
+            points = faults.plan([passed.messages], self._runner.cluster.immortal(), listed, assumed=assumed)
+            for point, assumption, rank in assumed:
+                self._last.add(Plan(point, passed.order, assumption=assumption), rank)
             self._with_faults += [Plan(it, passed.order) for it in points]
             passed.messages, passed.logs = [], {}
             for it in listed:
@@ -137,6 +152,7 @@ class RaceSource:
             if any((plan.point, turns[:at]) in self._recoveries for at in range(len(turns) + 1)):
                 self._result.account.leave_out(FAULTS, plan.name, _SAME_BEGINNING, Effect.NONE)
                 self._progress.total -= 1
+                self._last.add(replace(plan, assumption=_SAME_BEGINNING), ANY)
             elif reason := self._why_stop():
                 self._result.account.leave_out(FAULTS, plan.name, reason)
             else:
@@ -150,7 +166,7 @@ class RaceSource:
         return f"budget_s={budget_s:g} was used up" if self._spent_s >= budget_s else ""
 
     def _finish(self, queues: list[Orders]) -> None:
-        self.is_done, reason = True, self._why_stop()
+        self._has_finished, reason = True, self._why_stop()
         if queues and not self._result.failures:
             self._result.stopped = reason
         for orders in queues:
@@ -158,14 +174,14 @@ class RaceSource:
                 orders.leave_out(orders.take(), reason)
         for sentence, effect in self._timers.left_out():
             self._result.account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
-        steps = [step for it in self._passed for step in it.steps]
+        steps = [step for it in self._passed for step in it.steps if not step.is_push]
         for actor in sorted({it.actor for it in steps} - {it.actor for it in steps if it.link}):
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
-        if not self._taken:
+        if not (taken := self._taken or self._assumed.get(plan)):
             return self._repeat(plan)
-        made = self._follow(plan, self._taken[1].is_followed_by, SAMPLES)
+        made = self._follow(plan, taken[1].is_followed_by, SAMPLES)
         if made.trial.outcome is Outcome.FAIL and _was_held_too_long(made.trace):
             made.trial.outcome = Outcome.NOT_HIT
         return made
@@ -213,8 +229,13 @@ class RaceSource:
 
     def learn(self, plan: Plan, made: Attempt) -> None:
         trial, trace = made.trial, made.trace
+        if plan.assumption:
+            self._learn_assumed(plan, made)
+            return
+        self._last.note(trial)
         if self._taken:
             self._learn_order(*self._taken, made)
+            self._put_last(self._taken[0])
             self._taken, self.first_round_left = None, self._orders.likely
             return
         if self._single:
@@ -226,7 +247,31 @@ class RaceSource:
             if key not in self._recoveries:
                 self._recoveries[key] = self._orders.recovery(trial.point, trace.choices, trace.hit_at)
                 self._progress.total += len(self._recoveries[key])
+                self._put_last(self._recoveries[key])
         self._record(trial)
+
+    def _put_last(self, orders: Orders) -> None:
+        """Move the orders that are assumed to repeat others to the last round."""
+        for order in orders.assumed:
+            # Where the stores judge, equal actors are one action, and whichever starts first is called A.
+            if self._ends_at_failure or order.assumption != ALIKE:
+                plan = Plan(orders.fault, order.beginning, assumption=order.assumption)
+                self._assumed[plan] = orders, order
+                self._last.add(plan, 1 + order.switches)
+        orders.assumed.clear()
+
+    def _learn_assumed(self, plan: Plan, made: Attempt) -> None:
+        trial, choices = made.trial, made.trace.choices
+        if trial.outcome is Outcome.OK and plan in self._assumed:
+            orders, order = self._assumed.pop(plan)
+            if made.trace.left or not order.is_followed_by(choices):
+                trial.outcome = Outcome.NOT_HIT
+            else:
+                orders.tried(order, choices)
+                self._put_last(orders)
+        self._last.learn(plan, trial)
+        if not trial.is_assumed:
+            self._record(trial)
 
     def _learn_order(self, orders: Orders, order: Order, made: Attempt) -> None:
         trial, trace, known = made.trial, made.trace, len(orders)
@@ -247,7 +292,7 @@ class RaceSource:
             orders.leave_out(order, reason, trace.choices)
 
     def _learn_single(self, plan: Plan, trace: Trace) -> None:
-        self.is_done = self._result.is_replay = True
+        self._has_finished = self._result.is_replay = True
         self._gap(f"other orders were left out, since {TRIAL_VARIABLE} is set")
         if plan.point is None:
             self._result.account.tried(ORDERS, plan.order)
@@ -277,6 +322,7 @@ class RaceSource:
 
     def close(self) -> None:
         result = self._result
+        self._last.close()
         result.first_round_done = not self.first_round_left
         if self._taken:
             self._taken[0].leave_out(self._taken[1], NOT_REACHED)

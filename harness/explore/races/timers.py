@@ -57,6 +57,8 @@ class Timers:
                 continue
             facts = choice.request.facts
             places = {(facts["target"], it) for it in facts["touches"]} & self._touched.keys()
+            if not facts["touches"]:  # a script may use any key
+                places = {it for it in self._touched if it[0] == facts["target"]}
             conflicts = any(facts["writes"] or self._touched[it] for it in places)
             said = "did not come again, as from a timer or a first run, so its orders were not tried"
             yield f"{choice.label} of {choice.actor} {said}", Effect.INCOMPLETE if conflicts else Effect.NONE

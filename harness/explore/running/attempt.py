@@ -28,6 +28,7 @@ class Plan:
     runner:  the number of the runner that makes it. is_for_jobs: whether a job may make the first attempt
     repeats: an earlier attempt at this trial. The repetition must not depend on what earlier faults have left
     is_brief: whether to discard the messages of an order that passes
+    assumption: in the last round, why the trial is taken to repeat another
     """
 
     point: Point | None
@@ -36,6 +37,7 @@ class Plan:
     is_for_jobs: bool = False
     repeats: Trial | None = None
     is_brief: bool = True
+    assumption: str = ""
 
     @property
     def name(self) -> str:

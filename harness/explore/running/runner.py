@@ -188,7 +188,7 @@ class Runner:
         if plan.repeats and self.cluster.was_hit:
             self.cluster.end()
         expected = {it for it in self.regular if self._lasts.get(it, True)}
-        trial = self.trial(plan.point, run_again=True, expected=expected)
+        trial = self.trial(plan.point, run_again=True, expected=expected, tries=1 if plan.assumption else 2)
         made = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
         if trial.outcome is Outcome.FAIL and self.cluster.is_running:
             with contextlib.suppress(Crashed):  # the next run reports that
@@ -206,7 +206,9 @@ class Runner:
                 return self.run(plan)
         return made
 
-    def trial(self, point: Point, *, run_again: bool = False, expected: Collection[Call] = ()) -> Trial:
+    def trial(
+        self, point: Point, *, run_again: bool = False, expected: Collection[Call] = (), tries: int = 2
+    ) -> Trial:
         """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
         run_again: also check the next run, which has no fault. expected: the calls that must recur after the fault
@@ -214,13 +216,13 @@ class Runner:
         if not point.first_run:
             self.ensure_cluster()
         self.cluster.expect_roles(point)
-        for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(2):
+        for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(tries):
             if point.first_run:
                 self.cluster.start()
             else:
                 self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
-                self._inject(point, trial, run_again, idles=point.distinct and attempt > 0)
+                self._inject(point, trial, run_again, idles=bool(point.distinct) and attempt > 0)
                 if expected and trial.hit:
                     since = calls_in(self.messages[len(self.faulted) :])
                     self._expect(trial, {*expected} - since, self.recover_s)

@@ -23,7 +23,8 @@ def survey(runner: Runner, result: Exploration, progress: Progress, *, twice: bo
     """
     progress.doing("running the scenario without faults")
     runs = [runner.start(), *(runner.survey() if twice else [])]
-    result.baseline, result.recover_s = runs[-1], runner.recover_s
+    result.baseline = result.baseline if result.baseline.order else runs[-1]
+    result.recover_s = runner.recover_s
     note_unseen(runner.cluster, result, [it for run in runs for it in run.messages])
     return runs
 

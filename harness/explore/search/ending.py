@@ -29,7 +29,9 @@ def search_within(
             search()
     except KeyboardInterrupt as stop:
         result.finished = isinstance(stop, Stopped)
-        note_stop(result, str(stop) if result.finished else AT_CTRL_C)
+        # The last round is a sample in any case, so a time limit within it leaves no gap.
+        if not (result.finished and limits.last_round.taken) or result.failed:
+            note_stop(result, str(stop) if result.finished else AT_CTRL_C)
         with suppress(Crashed, NoEffect):  # the trial that was cut short may have left its fault behind
             close()
         if not result.finished:

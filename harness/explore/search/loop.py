@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Iterable, Sequence
 
 from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.progress import Progress
-from crosswind.harness.explore.search.queue import Queue, Source
+from crosswind.harness.explore.search.queue import Queue, Round, Source
 from crosswind.reports.exploration.result import Outcome
 from crosswind.reports.exploration.text import REPEAT, UNCONFIRMED
 
@@ -29,19 +30,21 @@ class Search:
         self._unsettled: deque[tuple[Source, Plan]] = deque()
         self._made: dict[Plan, Attempt] = {}
 
-    def run(self) -> None:
-        """Return when no source has a trial left. Raises Stopped at a limit."""
+    def run(self, before: float = math.inf) -> None:
+        """Return when no source has a trial left before this round. Raises Stopped at a limit."""
         try:
-            while self._step():
+            while self._step(before):
                 pass
         except KeyboardInterrupt:
             self._keep_unconfirmed()
             raise
 
-    def _step(self) -> bool:
+    def _step(self, before: float) -> bool:
         jobs = self._jobs
         has_room = not self._unsettled and (jobs.has_room or not jobs.are_busy)
-        if has_room and (source := self._queue.take()):
+        if any(not it.assumption for it in self._at_jobs):  # these may reveal trials of earlier rounds
+            before = min(before, Round.ASSUMED)
+        if has_room and (source := self._queue.take(before)):
             self._begin(source)
         elif jobs.are_busy:
             self._progress.doing("trying faults side by side")

@@ -43,6 +43,7 @@ class Options:
     jobs: int | Literal["auto"] = 1
     shard: str = ""
     require_first_round: bool = False
+    assumed: Literal["sample", "all", "none"] = "sample"
     trial: str = field(default_factory=lambda: os.environ.get(TRIAL_VARIABLE, ""))
 
     def __post_init__(self) -> None:
@@ -64,6 +65,8 @@ class Options:
         }.items():
             if value not in (None, True, False):
                 raise PlanError(f"{name}={value!r}: expected True or False")
+        if self.assumed not in ("sample", "all", "none"):
+            raise PlanError(f'assumed={self.assumed!r:.40}: expected "sample", "all" or "none"')
         self._part()
 
     def _part(self) -> tuple[int, int]:

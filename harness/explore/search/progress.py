@@ -75,6 +75,10 @@ class Progress:
         if self.case:  # before the first case, the user's command may have the terminal
             self._line.show(status)
 
+    def list_trial(self, line: str) -> None:
+        if self._lists_trials:
+            self.say(line)
+
     def done(self, trial: Trial) -> None:
         """Print the result line of a finished trial. A failure reaches the terminal even if pytest captures output."""
         if not self._lists_trials:

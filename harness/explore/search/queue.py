@@ -7,6 +7,7 @@ given order. In later rounds they take turns, in an order that the seed draws.
 from __future__ import annotations
 
 import heapq
+import math
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
@@ -33,6 +34,8 @@ class Round(IntEnum):
     REST = 3
     # Trials that each need a fresh cluster, and those that earlier trials must reveal.
     LAST = 10
+    # The trials that are assumed to repeat others. No delay of another trial reaches this number.
+    ASSUMED = 1_000_000
 
 
 class Source(Protocol):
@@ -79,9 +82,9 @@ class Queue:
             self._waiting.add(place)
             heapq.heappush(self._heap, key)
 
-    def take(self) -> Source | None:
-        """Remove and return the source that is due first."""
-        while self._heap:
+    def take(self, before: float = math.inf) -> Source | None:
+        """Remove and return the source that is due first, if that is before the given round."""
+        while self._heap and self._heap[0][0] < before:
             key = heapq.heappop(self._heap)
             self._waiting.remove(place := key[-1])
             if key == self._key(place):
@@ -95,5 +98,5 @@ class Queue:
             return None
         if number == Round.FIRST:
             return number, 0, 0.0, place
-        turn = self._taken[place, number] // TURN
+        turn = self._taken[place, number] // (TURN if number < Round.ASSUMED else 1)
         return number, turn, Random(f"{self._seed}/{number:d}/{place}").random(), place

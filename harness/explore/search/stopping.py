@@ -7,16 +7,37 @@ import math
 import signal
 import threading
 import time
+from collections import Counter
 from collections.abc import Iterator
 
 from crosswind.reports.account import NOT_REACHED
 from crosswind.reports.exploration.result import AT_FAILURE, BLIND_SPOTS, Exploration
 
 AT_CTRL_C = "the search was interrupted"
+# The time for the last round, as a share of the time before it; and the least time for a refuted assumption.
+_SAMPLE_SHARE, _REFUTED_S = 0.2, 30.0
 
 
 class Stopped(KeyboardInterrupt):
     """Raised when the search reaches a limit. Scenarios, faults and clusters are cleaned up as after Ctrl-C."""
+
+
+class SampleBudget:
+    """The time for the last round (assumed.py). Each kind of assumption gets one trial, however short that time is.
+
+    taken: the number of trials of each kind. refuted: {a kind: the trial that has shown it to be wrong}
+    """
+
+    def __init__(self) -> None:
+        self.taken, self.refuted = Counter[str](), dict[str, str]()
+        self._began_s, self._rest_s = time.monotonic(), 0.0
+
+    def allows(self, kind: str) -> bool:
+        """Tell whether another trial of this kind may begin. The round begins with the first call."""
+        elapsed_s = time.monotonic() - self._began_s
+        rest_s = self._rest_s = self._rest_s or elapsed_s
+        budget_s = max(rest_s, _REFUTED_S) if kind in self.refuted else _SAMPLE_SHARE * rest_s
+        return not self.taken[kind] or elapsed_s < rest_s + budget_s
 
 
 class Limits:
@@ -26,7 +47,7 @@ class Limits:
     """
 
     def __init__(self, fail_fast: bool, time_limit_s: float | None, grace_s: float = 0.0) -> None:
-        self.grace_s = grace_s
+        self.grace_s, self.last_round = grace_s, SampleBudget()
         self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
         self._until_s = time.monotonic() + (time_limit_s or math.inf)
 

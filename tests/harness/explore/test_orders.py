@@ -14,6 +14,8 @@ from crosswind.reports.account import Account
 from crosswind.reports.exploration.order import Step, overlaps, parse_order, spell_order
 from crosswind.reports.exploration.result import ORDERS
 
+STARTED = {"A": "1", "B": "2", "C": "3"}
+
 
 class Simulated:
     """A gate behind which each actor makes the requests of its program: (key, whether it writes)."""
@@ -46,6 +48,7 @@ class Simulated:
                 "target": "db",
             },
             **{"label": f"{key} {writes}", "touches": [key], "writes": writes, "harmless": not writes},
+            "calls_function": False,
             **{"state": "held", "is_step": True, "one_way": self.is_one_way(key)},
         }
 
@@ -63,7 +66,10 @@ class Simulated:
 
 
 def search(programs, most, budget=10**6, alike=None):
-    """Return the orders that were tried. A small letter is a request whose reply comes at the actor's next letter."""
+    """Return the orders that were tried. A small letter is a request whose reply comes at the actor's next letter.
+
+    A digit is the start of an actor, if that is a step of its own.
+    """
     account, tried = Account(), []
     orders = Orders(most, account)
     while orders and len(tried) < budget:
@@ -72,15 +78,21 @@ def search(programs, most, budget=10**6, alike=None):
         Schedule(stage, deque(parse_order(order.beginning)), trace).run()
         assert order.is_followed_by(trace.choices)
         assert not trace.doubts
-        assert spell_order(gate.taken.upper()) == spell_order(it.actor for it in trace.steps)
+        for at in (at for at, it in enumerate(trace.choices) if it.mark == "^"):
+            gate.taken = gate.taken[:at] + STARTED[trace.choices[at].actor] + gate.taken[at:]
+        assert spell_order(actors_of(gate.taken)) == spell_order(it.actor for it in trace.steps)
         assert sum(it.is_switch for it in trace.steps) == order.switches == switches(gate.taken)
         orders.tried(order, trace.choices)
         tried.append(gate.taken)
     return tried, orders.bound, account
 
 
+def actors_of(order):
+    return order.upper().translate(str.maketrans("123", "ABC"))
+
+
 def switches(order):
-    order = order.upper()
+    order = actors_of(order)
     return sum(a != b and a in order[at + 1 :] for at, (a, b) in enumerate(itertools.pairwise(order)))
 
 
@@ -89,12 +101,14 @@ def orders_of(left, most, order=""):
     last = order[-1:]
     if not any(left.values()):
         yield order
-    for actor in (it for it in left if left[it] and it.lower() != last):
-        rest = most - bool(last and actor != last.upper() and left[last.upper()])
+    for actor in (it for it in left if left[it] and last not in (it.lower(), STARTED[it])):
+        rest = most - bool(last and actor != actors_of(last) and left[actors_of(last)])
         if rest >= 0:
             yield from orders_of(left | {actor: left[actor] - 1}, rest, order + actor)
         if rest > 0 and not [it for it in "-" + order if it in (actor, actor.lower(), "-")][-1].islower():
             yield from orders_of(left, rest, order + actor.lower())
+        if rest > 0 and actor not in actors_of(order):
+            yield from orders_of(left, rest, order + STARTED[actor])
 
 
 @pytest.mark.parametrize("seed", range(25))
@@ -120,7 +134,7 @@ def test_equal_functions_halve_the_orders_and_the_account_says_so():
     program = [(0, False), (0, True), (1, True)]
     every, _, _ = search([program] * 2, 2)
     tried, _, account = search([program] * 2, 2, alike=[0, 0])
-    assert sorted(tried) == sorted(it for it in every if it[0] in "Aa")
+    assert sorted(tried) == sorted(it for it in every if it[0] in "Aa1")
     assert (account.complete, account.count(ORDERS).equivalent) == (True, 1)
 
 

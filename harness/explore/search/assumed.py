@@ -1,0 +1,107 @@
+"""The last round: a sample of the trials that are assumed to repeat others.
+
+A trial that ends as assumed is only counted, so the listed trials of a search do not depend on its speed. One that ends
+otherwise refutes its kind of assumption. The other trials of that kind are then tried too, or else they are a gap.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import defaultdict
+from random import Random
+
+from crosswind.harness.explore.running.attempt import Plan
+from crosswind.harness.explore.search.options import Options
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.explore.search.queue import Round
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration import text
+from crosswind.reports.exploration.grouping import symptoms_of
+from crosswind.reports.exploration.result import ASSUMED, Exploration, Outcome, Trial
+
+
+class LastRound:
+    """The assumed repeats of one source. All sources share the time for them."""
+
+    def __init__(self, result: Exploration, progress: Progress, options: Options) -> None:
+        self._result, self._progress, self._options = result, progress, options
+        self._budget = progress.limits.last_round
+        self._draws = Random(f"{options.seed}/{result.scenario!a}/assumed")
+        # {an assumption: a heap of its trials}, and {the name of a trial that has not ended yet: its assumption}.
+        self._waiting: dict[str, list[tuple[int, float, Plan]]] = defaultdict(list)
+        self._open: dict[str, str] = {}
+        # {a key of `_likenesses`: how the trials of earlier rounds with that key have ended}
+        self._endings: dict[object, set[object]] = defaultdict(set)
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    def add(self, plan: Plan, rank: int) -> None:
+        """Add a trial. Lower ranks go first within its kind, and those up to 0 go before the turns of the kinds."""
+        if self._options.trial or plan.name in self._open:
+            return
+        self._open[plan.name] = plan.assumption
+        self._result.account.leave_out(ASSUMED, plan.name, plan.assumption, Effect.NONE)
+        if self._options.assumed != "none":
+            heapq.heappush(self._waiting[plan.assumption], (rank, self._draws.random(), plan))
+
+    def due(self) -> int | None:
+        ranks = [heap[0][0] for heap in self._waiting.values()]
+        return Round.ASSUMED + (min(ranks) > 0) if ranks else None
+
+    def take(self) -> Plan | None:
+        """Return the next trial, or None if the time for the rest is used up."""
+        budget, waiting = self._budget, self._waiting
+        if not (kinds := [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]):
+            waiting.clear()
+            return None
+        kind = min(kinds, key=lambda it: (waiting[it][0][0] > 0, budget.taken[it], waiting[it][0][1]))
+        budget.taken[kind] += 1
+        *_, plan = heapq.heappop(waiting[kind])
+        if not waiting[kind]:
+            del waiting[kind]
+        return plan
+
+    def note(self, trial: Trial) -> None:
+        """Remember how a trial of an earlier round has ended."""
+        for key in _likenesses(trial):
+            self._endings[key] |= _ending(trial)
+
+    def learn(self, plan: Plan, trial: Trial, *, differs: bool = False) -> None:
+        """Count a trial of this round. Unless it gets `is_assumed`, the source must record it like any other.
+
+        differs: whether the program has reacted in another way than in the trial that this one was to repeat
+        """
+        del self._open[plan.name]
+        same, *similar = (self._endings[it] for it in _likenesses(trial))
+        is_like = trial.outcome is Outcome.OK or _ending(trial) <= (same or set().union(*similar))
+        if trial.outcome in (Outcome.NOT_HIT, Outcome.WAITED):
+            is_like = True
+        else:
+            self._result.account.tried(ASSUMED, plan.name)
+            if differs or not is_like:
+                self._budget.refuted.setdefault(plan.assumption, plan.name)
+        trial.is_assumed = is_like and (trial.is_repeat or trial.outcome not in (Outcome.FAIL, Outcome.FLAKY))
+        if trial.is_assumed:
+            self._progress.list_trial(f"[assumed repeat] {text.line(trial)}")
+        else:
+            self._progress.total += 1
+
+    def close(self) -> None:
+        """Make a gap of each untried trial whose assumption is refuted."""
+        for name, kind in self._open.items():
+            if proof := self._budget.refuted.get(kind):
+                reason = f'it was assumed to repeat another trial, but {proof} did not; pass assumed="all"'
+                self._result.account.leave_out(ASSUMED, name, reason)
+
+
+def _likenesses(trial: Trial) -> list[object]:
+    """Return keys for the trials that may stand for this one: with its fault and its name, and with either of them."""
+    if not trial.point:
+        return [None]
+    last = trial.point.faults[-1]
+    return [(last.link, last.fault, last.request), (last.link, last.fault, ""), (last.link, "", last.request)]
+
+
+def _ending(trial: Trial) -> set[object]:
+    return {trial.outcome, *(symptoms_of(trial) if trial.outcome is Outcome.FAIL else ())}

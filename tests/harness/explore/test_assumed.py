@@ -1,0 +1,208 @@
+"""A guess may put a trial last, but does not drop it. tests/truth has wait loops, periodic workers and pushes."""
+
+import contextlib
+import functools
+import itertools
+import time
+from collections import Counter
+
+import psycopg
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+import crosswind
+from crosswind.harness.explore.running.attempt import Plan
+from crosswind.harness.explore.search import stopping
+from crosswind.harness.explore.search.assumed import LastRound
+from crosswind.harness.explore.search.options import Options
+from crosswind.harness.explore.search.progress import Progress
+from crosswind.reports.exploration import text
+from crosswind.reports.exploration.result import ASSUMED, Exploration, Outcome, Point, Trial
+
+twins = pytest.mark.parametrize(
+    "is_correct", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.long)]
+)
+
+
+@pytest.fixture(autouse=True)
+def leave_nothing(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def last_round(monkeypatch, failing=(), **options):
+    """Run a last round of two kinds after 50 s of other trials. Each trial takes 2 s."""
+    clock = type("Clock", (), {"now_s": 0, "monotonic": lambda self: self.now_s})()
+    monkeypatch.setattr(stopping, "time", clock)
+    result, taken = Exploration("system", "scenario", False, "", 1, False, finished=True), []
+    result.record(Trial(Point("lose-reply", "api", "db", "GET -> ok")))
+    with contextlib.closing(Progress(result)) as progress:
+        last, clock.now_s = LastRound(result, progress, Options(**{"seed": 1} | options)), 50
+        for name, nth in itertools.product(("GET", "BEGIN"), range(2, 42)):
+            last.add(Plan(Point("lose-reply", "api", "db", name, nth), assumption=name), int(nth < 41))
+        while plan := last.take():
+            clock.now_s += 2
+            taken.append(case := (plan.assumption, plan.point.nth))
+            last.learn(plan, Trial(plan.point, Outcome.FAIL if case in failing else Outcome.OK))
+        last.close()
+    return result, taken
+
+
+def test_the_sample_gets_a_fifth_of_the_time_and_leaves_no_gap(monkeypatch):
+    result, taken = last_round(monkeypatch)
+    assert {*taken[:2]} == {("GET", 41), ("BEGIN", 41)}
+    assert sorted(Counter(name for name, _ in taken).values()) == [2, 3]
+    assert result.complete and "5 of 80 assumed repeats were tried" in text.summary(result)
+    assert last_round(monkeypatch)[1] == taken != last_round(monkeypatch, seed=2)[1]
+    assert [len(last_round(monkeypatch, assumed=it)[1]) for it in ("all", "none")] == [80, 0]
+    with pytest.raises(crosswind.PlanError, match='expected "sample", "all" or "none"'):
+        Options(seed=1, assumed=True)
+
+
+def test_a_refuted_kind_gets_more_time_and_its_rest_is_a_gap(monkeypatch):
+    result, taken = last_round(monkeypatch, failing=[("GET", 41)])
+    tried = Counter(name for name, _ in taken)
+    assert tried["GET"] > 20 and tried["BEGIN"] < 4
+    assert result.account.count(ASSUMED).missed == 40 - tried["GET"]
+    assert "but lose-reply api -> db: GET #41 did not" in result.gaps[0]
+
+
+def connect(app, direct=False):
+    url = f"redis://{app.address('db', direct=direct)}"
+    return redis.from_url(url, protocol=2, driver_info=None, retry=Retry(NoBackoff(), 0))
+
+
+def retried(call, *arguments):
+    with contextlib.suppress(redis.ConnectionError):
+        return call(*arguments)
+    return call(*arguments)
+
+
+def failures(scenario, faults="lose-reply", system=None, **options):
+    """Return the names of the trials that failed. A pass must be complete."""
+    system = system or {"db": crosswind.Redis("--appendonly", "no")}
+    try:
+        assert crosswind.explore(system, scenario, faults, watch_s=0.02, **options).complete
+    except crosswind.ExplorationFailed as error:
+        assert error.result.failures, str(error)
+        return [it.name for it in error.result.failures]
+    return []
+
+
+@twins
+@pytest.mark.parametrize("judge", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_an_earlier_fault_has_used_up_the_only_retry(is_correct, judge):
+    spent = set()
+
+    def vote(app, key):
+        with connect(app) as db:
+            for write in (lambda: db.set("open", 1), lambda: (db.set if is_correct else db.incr)(key, 1)):
+                try:
+                    write()
+                except redis.ConnectionError:
+                    if app not in spent:
+                        spent.add(app)
+                        write()
+        assert judge or connect(app, direct=True).get(key) == b"1"
+
+    assert failures(vote, judge=judge) == ([] if is_correct else ["lose-reply client -> db: INCRBY -> ok"])
+
+
+@twins
+def test_the_second_routine_exchange_of_a_name(is_correct):
+    def file_away(app, key):
+        with connect(app) as db:
+            retried(db.select, 1)
+            with contextlib.suppress(redis.ConnectionError):
+                retried(db.select, 2) if is_correct else db.select(2)
+            with contextlib.suppress(redis.ConnectionError):
+                db.set(key, 1)
+        assert not connect(app, direct=True).exists(key)
+
+    assert failures(file_away) == ([] if is_correct else ["lose-reply client -> db: SELECT -> ok #2"])
+
+
+@twins
+def test_a_reply_of_the_first_run_and_of_every_fourth(is_correct):
+    runs = Counter()
+
+    def log_in(app, key):
+        day, runs[app] = runs[app] // 4, runs[app] + 1
+        with connect(app) as db:
+            try:
+                is_first = db.sadd("days", day)
+            except redis.ConnectionError:
+                is_first = is_correct or not day
+        with connect(app, direct=True) as direct:
+            if is_first:
+                direct.sadd("greeted", day)
+            assert direct.sismember("greeted", day)
+
+    assert failures(log_in) == ([] if is_correct else ["lose-reply client -> db: SADD -> ok in a later run"])
+
+
+@twins
+def test_a_function_is_stopped_before_its_first_request(is_correct):
+    def stamp_twice(app, key):
+        clock = itertools.count(1)
+
+        def stamp():
+            with connect(app) as db:
+                db.zadd(key, {"latest": next(clock)}, gt=is_correct)
+                db.get("other")
+
+        app.together(stamp, stamp)
+        assert connect(app, direct=True).zscore(key, "latest") == 2
+
+    assert failures(stamp_twice, "race", switches=1) == ([] if is_correct else ["race A:1^ B:2 A:2"])
+
+
+@pytest.mark.long
+def test_race_keeps_the_faults_of_the_first_run_and_their_lines(monkeypatch):
+    @functools.cache
+    def install(app):
+        retried(connect(app).incr, "installed")
+
+    def scenario(app, key):
+        install(app)
+        app.together(*[lambda: [retried(connect(app).get, it) for it in "ab"]] * 2)
+        assert connect(app, direct=True).get("installed") == b"1"
+
+    line = "lose-reply client -> db: INCRBY -> ok in the first run"
+    assert failures(scenario, "race,lose-reply", switches=1, only="INCRBY") == [line]
+    monkeypatch.setenv("CROSSWIND_TRIAL", line)
+    assert failures(scenario, "race,lose-reply") == [line]
+
+
+@pytest.mark.long
+def test_a_function_within_a_transaction_is_not_atomic():
+    def scenario(app, key):
+        def run(statement, autocommit=True):
+            with psycopg.connect(f"postgresql://postgres@{app.address('db')}", autocommit=autocommit) as db:
+                return db.execute(statement).rowcount
+
+        run(
+            "DROP TABLE IF EXISTS hits; CREATE TABLE hits AS SELECT 0 AS n;"
+            " CREATE OR REPLACE FUNCTION make_hit() RETURNS int LANGUAGE plpgsql AS $$ DECLARE old int; BEGIN"
+            " SELECT n INTO old FROM hits; PERFORM pg_sleep(0.01); UPDATE hits SET n = old + 1; RETURN NULL; END $$"
+        )
+        app.together(lambda: run("SELECT make_hit()", False), lambda: run("UPDATE hits SET n = n + 1"))
+        assert run("SELECT FROM hits WHERE n = 2")
+
+    assert "&" in failures(scenario, "race", {"db": crosswind.Postgres()})[0]
+
+
+@pytest.mark.long
+def test_a_time_limit_within_the_last_round_leaves_no_gap():
+    clusters = set()
+
+    def scenario(app, key):
+        clusters.add(app)
+        time.sleep(60 * (len(clusters) > 1))
+        for name in "ab":
+            with contextlib.suppress(redis.ConnectionError):
+                connect(app).set(name, 1)
+
+    assert not failures(scenario, time_limit_s=15)
+    assert len(clusters) == 2
