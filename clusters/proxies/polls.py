@@ -43,9 +43,9 @@ class Polls:
 
 
 class Changes(Polls):
-    """Takes every message for a repeat, except a poll's new answer and the next two requests of that poll.
+    """Takes every message for a repeat, except a poll's new answer and the next two exchanges of that poll.
 
-    A wait loop ends with a new answer, so these requests may come from the code after the loop.
+    A wait loop ends with a new answer, so these may come from the code after the loop.
     """
 
     def __init__(self) -> None:
@@ -65,4 +65,4 @@ class Changes(Polls):
             return True
         last, left = answers.get(asked, (content, 0))
         answers[asked] = content, left - 1 if content == last else 2
-        return content == last
+        return content == last and left <= 0

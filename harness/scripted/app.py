@@ -327,7 +327,7 @@ class App:
               or between two ends; or a fault of your own
         at:   a text in the exchange or in its name. exact: its whole name. nth: which of those that match
         distinct: whether `nth` skips the repeats of a poll that changed nothing. With "changed", it counts only a
-                  poll's new answers, and the two requests after each
+                  poll's new answers, and the two polls after each
         wait_s:  how long the end of the block waits for that exchange
         before:  whether close, crash, restart or error-reply strikes at the request, so that the server does not act
         after:   another fault on one exchange. Exchanges count only once that has hit
