@@ -65,4 +65,4 @@ class Changes(Polls):
             return True
         last, left = answers.get(asked, (content, 0))
         answers[asked] = content, left - 1 if content == last else 2
-        return content == last and left <= 0
+        return bool(content == last) and left <= 0

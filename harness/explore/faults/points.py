@@ -381,7 +381,8 @@ class _Series:
         """Yield a fault for each repeated poll that is not among `numbers`."""
         source, target, _, label = self.name
         tried = set() if self.distinct else {*self.numbers}
-        for nth, message in enumerate(max(self.runs, key=len), 1):
+        longest = max(self.runs, key=len)
+        for nth, message in enumerate(longest, 1):
             if (message.is_repeat or not self.numbers) and nth not in tried:
                 point = Point(fault, source, target, label, nth, False, self.first_run)
                 yield Repeat(point, SAME_POLL, self.rank(nth)), message
