@@ -58,7 +58,7 @@ class PairChooser:
         A crashed node must then recover while the other fault is active, which never happens in everyday use.
         A partitioned node must notice that it is no longer the leader while the other fault is active.
 
-        at_commits: prefer a crash while a node is away. The commits that this node has left open must survive it
+        at_commits: prefer a crash while links are slow or a node is away. The open commits must survive it
         """
         plans = {fault: self._space.alone[fault, nodes] for fault in weights}
         does = {fault: declared(*plan.faults().values()) for fault, plan in plans.items()}
@@ -78,6 +78,8 @@ class PairChooser:
             sorts[it]: does[it].hunt_weight for it in sorted(does, key=lambda it: does[it].hunt_weight)
         }
         places = {sort: rng.expovariate(weight**4 + 1e-9) for sort, weight in heaviest.items()}
+        if at_commits:  # slow links keep every commit open for longer
+            places |= {sorts[it]: 0.0 for it in does if _slows_links(does[it])}
         left = [*pairs]
         for turn in itertools.count(1):
             fresh = [it for it in left if it in named and not tries[it]]
@@ -95,6 +97,8 @@ class PairChooser:
         first, second = does[pair.first], does[pair.second]
         if pair.when != DURING or not _is_crash_or_cut(second):
             return False
+        if at_commits and _slows_links(first):
+            return second.outage and pair.on == SAME
         if at_commits:
             return first.deposes and second.outage and (pair.on == OTHERS or not first.outage)
         # Without replicas, no node takes over from one that is cut off.
@@ -107,3 +111,7 @@ def _is_way_of(way: Pair, asked: Pair) -> bool:
 
 def _is_crash_or_cut(does: Does) -> bool:
     return "unsynced" in does.harms if does.outage else does.deposes
+
+
+def _slows_links(does: Does) -> bool:
+    return does.harms == {"links"} and not takes_away(does)
