@@ -243,9 +243,9 @@ class Chooser:
         """Decide whether maintenance runs beside the faults of the next run of this type.
 
         Every second run goes without, since frequent checkpoints hide the bugs of logs and of old versions.
-        So do all runs once maintenance may be the cause of a finding.
+        So do all runs once maintenance is a likely cause of a finding.
         """
-        suspects = self._known.union(*(name.faults for name, _, _ in self._failed))
+        suspects = self._known.union(*(name.faults for name, _, _ in self._failed if len(name.faults) <= 2))
         if not self._space.has_background or Maintenance.name in suspects:
             return False
         begun = self._begun(sort) - (self._uses[NO_FAULT] if sort == "deep" else 0)

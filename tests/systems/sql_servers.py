@@ -38,3 +38,9 @@ class MySqlRepeatable(MySql):
 
     class Client(MySql.Client):
         isolation = "repeatable read"
+
+
+class MySqlLogged(MySql):
+    """With a binary log, a commit is durable before other clients can read it."""
+
+    roles = {"db": crosswind.MySQL(log_bin="binlog", sync_binlog=1)}
