@@ -46,7 +46,7 @@ bench-sharded-store: setup ## hunt eight bugs in a sharded store with two-phase 
 bench-checkers: setup ## measure how fast histories are judged, beside Porcupine (needs Go)
 	$(BIN)/python -m benchmarks.checkers $(BENCH)
 
-bench-first-failure: setup ## time explorations beside an older checkout: BENCH=its path (ten minutes)
+bench-first-failure: setup ## time explorations (five minutes); BENCH=PATH compares with another checkout
 	$(BIN)/python -m benchmarks.first_failure $(BENCH)
 
 bench-state: setup ## measure reading and resetting stores beside 100,000 rows (under a minute)

@@ -1,7 +1,7 @@
-"""Measures how much `crosswind hunt` tries in three minutes, and how soon it finds known bugs, beside a release.
+"""Measures how much `crosswind hunt` tries in three minutes, and how soon it finds known bugs.
 
 make bench-recall                                        # everything: some hours
-make bench-recall BENCH="breadth --side now"             # only the three minutes on etcd, with today's hunt
+make bench-recall BENCH=breadth                          # only the three minutes on etcd
 make bench-recall BENCH="etcd-3.4.16 --seed 101"         # one version, one seed
 make bench-recall BENCH="--table"                        # only print the results that build/recall has
 
@@ -151,7 +151,9 @@ def main() -> int:
     parts = (BREADTH, *VERSIONS)
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"default: {' '.join(parts)}")
-    parser.add_argument("--side", choices=SIDES, help=f"today's hunt, or that of {BASELINE} (default: both)")
+    parser.add_argument(
+        "--side", choices=SIDES, default="now", help=f"today's hunt, or that of {BASELINE} (default: now)"
+    )
     parser.add_argument("--seed", type=int, action="append", help=f"repeatable (default: {SEEDS})")
     parser.add_argument(
         "--time", type=duration_s, default=300.0, help="of the hunt of one version (default 5m)"
@@ -184,7 +186,7 @@ def main() -> int:
             return False
         return True
 
-    sides = [options.side] if options.side else SIDES
+    sides = [options.side]
     jobs = [] if options.table else itertools.product(seeds, options.parts or parts, sides)
     signal.signal(signal.SIGINT, signal.default_int_handler)  # it is ignored in the background
     with ThreadPoolExecutor(options.jobs) as pool:

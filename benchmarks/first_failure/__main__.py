@@ -1,4 +1,4 @@
-"""Times `crosswind.explore` here and in an older checkout. Exits with 1 if a bug is missed or a twin fails."""
+"""Times `crosswind.explore` here, and in another checkout if given. Exits with 1 if a bug is missed or a twin fails."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def explore(python: Path, name: str, mode: str, until_s: float) -> tuple[float |
 
 def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: float) -> tuple[str, bool]:
     """Print a row for each program. Return the cells of their sum, and whether all results were right."""
-    sums, counted, right = [0.0, 0.0], 0, True
+    sums, counted, right = [0.0] * len(pythons), 0, True
     for name in names:
         try:
             results = [explore(python, name, mode, until_s) for python in pythons]
@@ -66,11 +66,10 @@ def compare(pythons: Sequence[Path], names: Sequence[str], mode: str, until_s: f
                 print(f"WRONG RESULT of {name} ({mode}) with {python}:\n{said[-1500:]}", file=sys.stderr)
             times += [] if seconds is None else [seconds]
             cells.append(f"{'wrong' if seconds is None else f'{seconds:5.1f} s'} ({trials:2} trials)")
-        print(f"{mode:4} {name:9} older {cells[0]}   this {cells[1]}", flush=True)
+        print(f"{mode:4} {name:9}", *cells, sep="   ", flush=True)
         if len(times) == len(sums):
             sums, counted = [a + b for a, b in zip(sums, times, strict=True)], counted + 1
-    share = f"{sums[1] / sums[0]:.2f}" if counted else "none"
-    return f"{counted} programs | {sums[0]:.1f} s | {sums[1]:.1f} s | {share}", right
+    return " | ".join([f"{counted} programs", *(f"{it:.1f} s" for it in sums)]), right
 
 
 def wait_s(python: Path) -> float:
@@ -84,36 +83,34 @@ def wait_s(python: Path) -> float:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("older", type=Path, help="a checkout with a .venv")
+    parser.add_argument("older", type=Path, nargs="?", help="a checkout with a .venv, to compare with")
     parser.add_argument("--only", nargs="+", choices=PROGRAMS, default=PROGRAMS)
     parser.add_argument("--rows", nargs="+", choices=("wait", "bug", "twin"), default=("wait", "bug", "twin"))
     parser.add_argument("--time-limit-s", type=float, default=3600, help="leave out what takes longer")
     options = parser.parse_args()
     # Background processes of a shell ignore SIGINT, and so would the explorations that this one has to end.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    pythons = options.older.absolute() / ".venv/bin/python", Path(sys.executable)
+    pythons = [Path(sys.executable)]
+    if options.older:
+        pythons.insert(0, options.older.absolute() / ".venv/bin/python")
     if not pythons[0].exists():
         parser.error(f"{pythons[0]} is missing; run `make setup` in that checkout")
     print(f"{os.cpu_count()} cores, load {os.getloadavg()[0]:.1f}", flush=True)
     until_s, rows, right = time.monotonic() + options.time_limit_s, [], True
     if "wait" in options.rows:
-        old, new = map(wait_s, pythons)
         rows.append(
-            f"a fresh cluster with PostgreSQL | {old:.2f} s | {new:.2f} s | {new / old:.2f} | under 0.5 s"
+            " | ".join(["a fresh cluster with PostgreSQL", *(f"{wait_s(it):.2f} s" for it in pythons)])
         )
-    for mode, title, target in (
-        ("bug", "the first confirmed failure", "a third"),
-        ("twin", "a whole exploration of correct twins", "half"),
+    for mode, title in (
+        ("bug", "the first confirmed failure"),
+        ("twin", "a whole exploration of correct twins"),
     ):
         if mode in options.rows:
             cells, is_right = compare(pythons, options.only, mode, until_s)
-            rows.append(f"{title}, {cells} | {target}")
+            rows.append(f"{title}, {cells}")
             right &= is_right
-    print(
-        "\n| | older | this | share | target |\n|---|---|---|---|---|",
-        *(f"| {it} |" for it in rows),
-        sep="\n",
-    )
+    head = "| | older | this |\n|---|---|---|" if options.older else "| | time |\n|---|---|"
+    print("", head, *(f"| {it} |" for it in rows), sep="\n")
     return int(not right)
 
 

@@ -263,6 +263,8 @@ def needed_sql(finding: Group) -> str:
     passed = [
         {*mix.variations} - {*it.attempt.mix.variations} for it in case.follow_ups if it.ending == "yes"
     ]
+    if not case.repeats or not all(case.repeats):  # such a run may have passed by chance
+        passed = []
     return ", ".join(
         f"{name} (a run without it passed)" if {name} in passed else f"perhaps {name}"
         for name in mix.variations

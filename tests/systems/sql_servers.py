@@ -4,6 +4,9 @@ import crosswind
 from crosswind.system.libraries import library
 from crosswind.system.sql import example
 
+# Without a binary log, InnoDB shows a commit before it is durable (docs/found/innodb-early-read.md).
+LOGGED = {"db": crosswind.MySQL(log_bin="binlog", sync_binlog=1)}
+
 
 class Postgres(example.MyDb):
     pass
@@ -34,6 +37,7 @@ class MySql(crosswind.System):
 
 
 class MySqlRepeatable(MySql):
+    roles = LOGGED
     consistency = "read-committed"
 
     class Client(MySql.Client):
@@ -41,6 +45,4 @@ class MySqlRepeatable(MySql):
 
 
 class MySqlLogged(MySql):
-    """With a binary log, a commit is durable before other clients can read it."""
-
-    roles = {"db": crosswind.MySQL(log_bin="binlog", sync_binlog=1)}
+    roles = LOGGED

@@ -124,7 +124,7 @@ def test_a_weak_level_fails_and_shows_its_sql(server, workload, model, kind, tmp
 @pytest.mark.systems
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize(
-    "server", ["Postgres", "PostgresSnapshot", "PostgresCommitted", "MySql", "MySqlRepeatable"]
+    "server", ["Postgres", "PostgresSnapshot", "PostgresCommitted", "MySqlLogged", "MySqlRepeatable"]
 )
 def test_each_level_keeps_its_promise_under_faults(server, seed, tmp_path):
     result = ran(server, ALL, "kill,pause,maintenance", tmp_path, seed, back_to_back=True)
