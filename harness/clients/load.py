@@ -294,6 +294,8 @@ class Load:
                     asked, answer = await self._operate(
                         client, slot, process, f, value, ask_twice=twice, flush=False
                     )
+                    if may_rush and answer.type == "ok" and f == self.workload.write:
+                        self._recorder.commits += f != "txn" or any(micro[0] != "r" for micro in value)
                     back_off_s = 0.0 if answer.type == "ok" else self._back_off_s(client, answer)
                     if back_off_s:
                         due = max(due, now_s() + back_off_s)

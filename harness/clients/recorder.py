@@ -32,7 +32,7 @@ class Recorder:
     ops:    the operations, unless they are written to a file. length: how many were recorded
     acting: how many faults are being injected or healed right now
     faults: how many faults are active. fault_steps: how many operations the nemesis has recorded
-    rush_until_ns: until when the clients of `Plan.rushing` hurry
+    rush_until_ns: until when the clients of `Plan.rushing` hurry. commits: their successful writes
     counts: the number of completed client operations of each type
     outcomes: the same operations, counted by the outcome that reports show
     """
@@ -45,7 +45,7 @@ class Recorder:
     def __post_init__(self) -> None:
         self.length = len(self.ops)
         self.acting = self.faults = self.fault_steps = 0
-        self.rush_until_ns = 0
+        self.rush_until_ns = self.commits = 0
         self._file: HistoryFile | None = None
         self._statements: BinaryIO | None = None
         self._lock = threading.Lock()

@@ -23,6 +23,7 @@ from crosswind.harness.hunt.pair_choice import PairChooser
 from crosswind.harness.hunt.space import ALL_PAIRS, CALM, Space, fitted, has_keys
 from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
+from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import Pair, kinds_in
 from crosswind.nemesis.process.kill import Kill
@@ -453,6 +454,10 @@ class Chooser:
         faults = self._group(sorted(costs, key=score, reverse=True), MOST_KINDS, fits)
         if faults[0] in favoured:  # the likeliest fault should not wait for it
             faults[:2] = reversed(faults[:2])
+        # Slow links stretch the phases of a commit across shards, and cost little time.
+        is_sharded = self._space.transactional and not self._space.system.has_replicas
+        if is_sharded and Latency.name in costs and not self._spoiled[Latency.name] and not self._owes_faults:
+            faults = [*dict.fromkeys([Latency.name, *faults])]
         faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
         while not self._workloads(faults, nodes):
             faults.pop()

@@ -65,8 +65,8 @@ APPROACH_S = 3.0
 # Beside the wait for a failover: a restart, or the timeout of a client's request.
 SLACK_S = 1.0
 LEADER_POLL_S = 0.1
-# Clients that hurry around faults get this head start.
-RUN_UP_S = 0.12
+# Clients that hurry commit so often before a fault, or try so long. Reads succeed sooner, while old locks still stand.
+RUN_UP, RUN_UP_WITHIN_S = 5, 1.2
 _SHORTEST_S = 0.001
 # Faults that need one of these can keep a system from serving.
 _OUTAGES = frozenset({"kill", "pause", "cut", "members", "throttle", "user-code"})
@@ -370,8 +370,7 @@ class BackToBack(Injector):
         if node and is_aimed(fault):
             step, self._aims[step.number] = narrowed(step, fault, leads=leads), node
         if self._rushes and not self._away and (step.follows is None or step.follows.when == DURING):
-            self._recorder.rush()
-            await asyncio.sleep(RUN_UP_S)
+            await self._run_up()
         if adaptive and not await adaptive.approach(
             self._cluster, self._aimed_step(step), self._serves, approach_s
         ):
@@ -406,6 +405,16 @@ class BackToBack(Injector):
         self._proven[step.word] += has_effect
         if not self._open:
             self._away.clear()
+
+    async def _run_up(self) -> None:
+        """Make clients hurry until their transactions commit one after another."""
+        enough = self._recorder.commits + RUN_UP
+
+        def is_reached() -> bool:
+            self._recorder.rush()
+            return self._recorder.commits >= enough
+
+        await until(is_reached, RUN_UP_WITHIN_S, POLL_S)
 
     @contextlib.contextmanager
     def _timed(self, action: str) -> Iterator[None]:
