@@ -294,8 +294,7 @@ class Load:
                     asked, answer = await self._operate(
                         client, slot, process, f, value, ask_twice=twice, flush=False
                     )
-                    if may_rush and answer.type == "ok" and f == self.workload.write:
-                        self._recorder.commits += f != "txn" or any(micro[0] != "r" for micro in value)
+                    self._recorder.commits += may_rush and answer.type == "ok" and self._writes(f, value)
                     back_off_s = 0.0 if answer.type == "ok" else self._back_off_s(client, answer)
                     if back_off_s:
                         due = max(due, now_s() + back_off_s)
@@ -307,6 +306,9 @@ class Load:
                             break
             finally:
                 await client.close()
+
+    def _writes(self, f: str, value: Any) -> bool:
+        return f == self.workload.write and (f != "txn" or any(micro[0] != "r" for micro in value))
 
     async def _until_due_or_rush(self, due_s: float, stop: asyncio.Event) -> float:
         """Wait until an operation is due, which a rush brings forward. Return when it was due."""

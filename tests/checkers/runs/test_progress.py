@@ -91,7 +91,11 @@ TAKEN_OVER = {1: "n1", 12: "n2"}
             "the host kept processes waiting",
         ),
         (run(leaders={}, served_s=(5, 25), has_leaders=False), Validity.VACUOUS, "has_replicas = False"),
-        (run(leaders={}, served_s=(5, 25), has_replicas=False), Validity.YES, "during 0 of 1 fault"),
+        (
+            run(leaders={}, served_s=(5, 25), has_leaders=False, has_replicas=False),
+            Validity.YES,
+            "during 0 of 1 fault",
+        ),
         (run(leaders={}, served_s=(5,), has_replicas=False, recovered=False), Validity.NO, "no-recovery"),
         (run(leaders={}, served_s=(5, 15), failover_s=None), Validity.YES, "clients were served"),
     ],

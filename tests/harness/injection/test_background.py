@@ -1,5 +1,8 @@
 """Maintenance in the background, and faults on a store without replicas."""
 
+from itertools import pairwise
+from statistics import median
+
 import pytest
 
 import crosswind
@@ -48,3 +51,14 @@ def test_a_restart_under_a_wrong_clock_visits_each_shard():
     facts = load(result.directory).history.facts
     assert {it["node"] for it in facts["back_to_back"]["pairs"]} == {*facts["nodes"]}
     assert all(it["succeeded"] > 3 for it in facts["background"].values())
+
+
+@pytest.mark.long
+def test_transactions_commit_between_faults():
+    options = {"rate": "auto", "concurrency": 24, "back_to_back": True, "time_limit_s": 15}
+    result = crosswind.run(ShardedStore, "set+bank", "pause", **options)
+    assert result.validity == "yes", failure(result.directory)
+    history = load(result.directory).history
+    commits_ns = [op.time_ns for op in history.ops if (op.type, op.f) == ("ok", "bank/transfer")]
+    gaps = pairwise(history.faults())
+    assert median(sum(one.healed_ns < it < two.inject_ns for it in commits_ns) for one, two in gaps) >= 5
