@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from crosswind.harness.explore.faults.later import LaterExchanges
 from crosswind.harness.explore.faults.points import Name, Repeat, Selection, name_of
 from crosswind.harness.explore.faults.recovery import calls_in
@@ -51,9 +53,10 @@ class ScenarioPlanner:
         if made.trial.outcome not in (Outcome.FAIL, Outcome.FLAKY) and not point.then:
             self._later.note(point, made)
 
-    def refresh(self) -> None:
+    def afresh(self, run: Callable[[], Attempt]) -> Attempt:
         if self._runner.cluster.was_hit:
             self._runner.cluster.end()
+        return run()
 
     def close(self) -> None:
         self._excuse_timers()

@@ -11,7 +11,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections import defaultdict, deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Protocol
@@ -62,8 +62,8 @@ class FaultPlanner(Protocol):
     def record(self, point: Point, made: Attempt) -> None:
         """Enter a finished trial in the result."""
 
-    def refresh(self) -> None:
-        """Make the programs forget all earlier faults."""
+    def afresh(self, run: Callable[[], Attempt]) -> Attempt:
+        """Make an attempt on programs that have met no fault."""
 
 
 class FaultSource:
@@ -218,7 +218,7 @@ class FaultSource:
     def _run(self, plan: Plan) -> Attempt:
         self._progress.doing(plan.name, is_repetition=bool(plan.repeats))
         if plan.assumption == _AS_ON_FRESH:
-            self._planner.refresh()
+            return self._planner.afresh(lambda: attempt(self._runner, plan))
         return attempt(self._runner, plan)
 
     def symptoms(self, trial: Trial) -> set[object]:

@@ -36,6 +36,7 @@ _SAME_CRASH = "a crash before a request leaves what a crash after the exchange b
 # A script that polls may have the same name when it takes a job, so more than the first is tried.
 _TIMER_TRIALS = 3
 _AT_A_TIMER = "an exchange that idle workers have too is tried only a few times"
+_FRESH_TRIES = 3
 _UNPROMPTED = "the service also sends this without any request, and only some runs have it"
 _PATIENT = "the caller was seen to keep waiting on this link, while other requests were served"
 
@@ -117,7 +118,18 @@ class CasePlanner:
         own = (it for it in run if not (it.routine or it.exchange in hit or _is_own_request(it, stores)))
         return any(name_of(it) not in self._names for it in own)
 
-    def refresh(self) -> None:
+    def afresh(self, run: Callable[[], Attempt]) -> Attempt:
+        """Make an attempt on fresh programs, and again if the runner has had to learn more and so made it twice."""
+        for _ in range(_FRESH_TRIES):
+            self._refresh()
+            if not (expected := self._runner.expected).serial:
+                expected.learn_again()
+            version, made = expected.version, run()
+            if made.trial.finding or expected.version == version:
+                break
+        return made
+
+    def _refresh(self) -> None:
         runner = self._runner
         case = runner.expected.case
         if runner.bench.programs or runner.rig.keeps_cluster:
@@ -128,6 +140,7 @@ class CasePlanner:
             runner.cluster.end()
 
     def record(self, point: Point, made: Attempt) -> None:
+        made.was_hit = True  # the runner may have made this very trial more than once
         self._has_news |= not point.later and self._is_news(made.faulted)
         if made.trial.outcome is Outcome.WAITED:
             self._result.account.leave_out(PAIRS if point.then else FAULTS, point, _PATIENT, Effect.NONE)

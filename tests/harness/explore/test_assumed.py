@@ -104,8 +104,6 @@ def test_an_earlier_fault_has_used_up_the_only_retry(is_correct, judge):
                     if app not in spent:
                         spent.add(app)
                         write()
-                        if db.get(key) == b"2":
-                            db.set("cheats", key)
         assert judge or connect(app, direct=True).get(key) == b"1"
 
     assert failures(vote, judge=judge) == ([] if is_correct else ["lose-reply client -> db: INCRBY -> ok"])
