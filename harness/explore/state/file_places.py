@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 from typing import Protocol, runtime_checkable
@@ -11,6 +12,7 @@ from crosswind.clusters.confinement.client import Sandbox
 from crosswind.clusters.confinement.folders import real
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.scripted import App
+from crosswind.nemesis.nemesis import CLIENT
 from crosswind.system.description import Description
 
 _KEEPER = "crosswind.clusters.files.keeper"
@@ -28,6 +30,9 @@ class Places(Protocol):
 
     def of_commands(self) -> Collection[Path]:
         """Return the paths that the test's own commands have written."""
+
+    def mailboxes(self) -> Collection[str]:
+        """Return the trees that only mail catchers have."""
 
 
 @runtime_checkable
@@ -66,6 +71,9 @@ class InView:
     def of_commands(self) -> Collection[Path]:
         return self._sandbox.written()
 
+    def mailboxes(self) -> Collection[str]:
+        return ()
+
 
 class InContainers:
     """The files of all services that are no stores. A volume is named after its first mount."""
@@ -73,7 +81,9 @@ class InContainers:
     def __init__(self, app: App, cluster: StackCluster) -> None:
         self._app, self._cluster = app, cluster
         self._starts: dict[str, int] = {}
-        self._volumes: set[str] = set()
+        self._volumes: dict[str, str] = {}  # {volume: its tree}
+        self._users: dict[str, set[str]] = defaultdict(set)  # {tree: the nodes that may write to it}
+        self._cursor, self._with_mail, self._with_work = 0, set[str](), set[str]()
 
     def command(self) -> list[str]:
         return self._cluster.side_command(_KEEPER)
@@ -87,9 +97,11 @@ class InContainers:
             if not (pid := facts["State"]["Pid"]):
                 continue
             self._starts[node] = starts
-            volumes = [it for it in facts["Mounts"] if it["Type"] == "volume" and it["RW"]]
-            volumes = [it for it in volumes if it["Name"] not in self._volumes]
-            self._volumes.update(it["Name"] for it in volumes)
+            mounts = [it for it in facts["Mounts"] if it["Type"] == "volume" and it["RW"]]
+            volumes = [it for it in mounts if it["Name"] not in self._volumes]
+            self._volumes |= {it["Name"]: f"{node}:{it['Destination']}" for it in volumes}
+            for tree in (f"{node}:", *(self._volumes[it["Name"]] for it in mounts)):
+                self._users[tree].add(node)
             if not self._cluster.is_store(node):
                 yield ["open_container", f"{node}:", pid, (facts.get("GraphDriver") or {}).get("Data") or {}]
                 yield from (
@@ -101,3 +113,14 @@ class InContainers:
 
     def of_commands(self) -> Collection[Path]:
         return ()
+
+    def mailboxes(self) -> Collection[str]:
+        """Take a service for a catcher while it accepts other services' mail, calls none, and gets no other writes."""
+        for it in self._app.exchanges(self._cursor):
+            self._cursor = it.index + 1
+            self._with_work.add(it.source)
+            if it.protocol == "smtp" and it.source != CLIENT:
+                self._with_mail.add(it.target)
+            elif not (it.routine or it.label.startswith("GET ")):
+                self._with_work.add(it.target)
+        return [tree for tree, nodes in self._users.items() if nodes <= self._with_mail - self._with_work]

@@ -121,11 +121,16 @@ class Files:
         for (tree, (path, version)), count in delta.items():
             sides.setdefault((tree, path), [None, None])[count > 0] = version
         written = self._places.of_commands() if sides else ()
+        mailboxes = self._places.mailboxes() if sides else ()
         for file, (old, new) in sides.items():
             is_of_commands = any(it in written for it in (Path(file[1]), *Path(file[1]).parents))
             if is_of_commands and not any(it and it.kind == "sqlite" for it in (old, new)):
                 self._remarks.note(
                     f"what the commands write to `{self._row_of(file)[0]}` is reset, but not judged"
+                )
+            elif file[0] in mailboxes:
+                self._remarks.note(
+                    f"{file[0].partition(':')[0]} catches mail, so its mails are judged in place of its files"
                 )
             elif not self._is_left_alone(file):
                 yield from self._changes_of(file, old, new)
