@@ -63,7 +63,7 @@ def _mounts(service: Facts, users: Facts) -> Iterator[str]:
             )
         if path.startswith("/") and (socket := _socket_in(Path(path))):
             yield f"may use the socket {socket}, even if it is mounted read-only: leave the mount out"
-        if not mount.get("read_only") and (is_bind or volume.get("external") or path != "tmpfs"):
+        elif not mount.get("read_only") and (is_bind or volume.get("external") or path != "tmpfs"):
             yield (
                 f"may write to {source if is_bind else f'the volume {source}'}, which is not the test's own:"
                 f" mount it read-only ({mount['target']}:ro), or use an ordinary volume"

@@ -17,6 +17,7 @@ from crosswind.clusters.container.compose_stores import Login as Login  # noqa: 
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.facts import Facts
 from crosswind.system.description import Description
+from crosswind.system.servers import rabbitmq_census
 
 KINDS = (*SIGNS, "server", "worker", "once")
 # The usual ports of SSH, mail, TLS, gRPC and debuggers.
@@ -62,7 +63,7 @@ class Service:
         return self.kind == "once"
 
     def __str__(self) -> str:
-        if self.login:
+        if self.login and self.kind != "rabbitmq":
             user = f" as {self.login.user}" if self.login.user else ""
             said = f"{self.kind} on port {self.login.port}{user}, {'with a' if self.login.password else 'no'} password"
         else:
@@ -156,6 +157,10 @@ def stack_of(
             data |= {*_data_folders(it)}
         services[it.name] = service
     file = copy.deepcopy(users)
+    for it in settings:
+        if services[it.name].kind == "rabbitmq":
+            own = file["services"][it.name].setdefault("environment", {})
+            own |= rabbitmq_census.variables("0.0.0.0", it.get(rabbitmq_census.ARGUMENTS))
     notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
     notes += _own_volumes(file)
     copies = private_copies.replace_mounts(file, data)

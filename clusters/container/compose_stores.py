@@ -9,7 +9,7 @@ from typing import Literal
 
 from crosswind.clusters.container.compose_settings import Settings
 
-Protocol = Literal["postgres", "mysql", "redis", "mongodb", "s3"]
+Protocol = Literal["postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq"]
 
 
 @dataclass(frozen=True)
@@ -70,6 +70,14 @@ SIGNS: dict[Protocol, _Signs] = {
     ),
     # PHP-FPM has the same port, and may have MinIO's login too.
     "s3": _Signs(9000, r"minio", r"minio", r"MINIO_VOLUMES", r"/bitnami/minio", r"/minio/health|mc ready"),
+    "rabbitmq": _Signs(
+        5672,
+        r"rabbitmq",
+        r"rabbitmq-server",
+        r"RABBITMQ_(DEFAULT_PASS|VERSION)",
+        r"/var/lib/rabbitmq|/bitnami/rabbitmq",
+        r"rabbitmq(ctl|-diagnostics)",
+    ),
 }
 # Stores that Crosswind can neither read nor reset.
 _OTHERS = re.compile(
@@ -112,7 +120,7 @@ def likely_protocol(service: Settings) -> Protocol | None:
 
 
 def other_store(service: Settings) -> str | None:
-    """Return the name of a store that Crosswind cannot read, such as "rabbitmq"."""
+    """Return the name of a store that Crosswind cannot read, such as "kafka"."""
     parts = re.sub(r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")).split("/")
     found = _OTHERS.fullmatch(parts[-1]) or (parts[-1] == "server" and _OTHERS.fullmatch(parts[-2:][0]))
     return found[1] if found and not is_tool(service) else None
@@ -180,6 +188,12 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
         user = get("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER")
         user, database = password and (user or "root"), ""
         port = _option(words, "--port") or get("MONGODB_PORT_NUMBER")
+    elif protocol == "rabbitmq":  # the census adds a user
+        user = password = database = ""
+        ports = re.findall(
+            r"(?m)^listeners\.tcp\.\w+ *= *(?:\S*:)?(\d+)", service.text("/etc/rabbitmq/rabbitmq.conf")
+        )
+        port = get("RABBITMQ_NODE_PORT", "RABBITMQ_NODE_PORT_NUMBER") or next(iter(ports), "")
     elif protocol == "s3":
         user = get("MINIO_ROOT_USER", "MINIO_ACCESS_KEY") or ("minio" if is_bitnami else "minioadmin")
         password = get("MINIO_ROOT_PASSWORD", "MINIO_SECRET_KEY") or (

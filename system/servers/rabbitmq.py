@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from crosswind.system.interface import Node, Start
+from crosswind.system.servers import rabbitmq_census
 from crosswind.system.servers.programs import ANSWER_S, find_program
 
 _REMEDY = "apt install rabbitmq-server, or conda install -c conda-forge rabbitmq-server"
@@ -38,7 +39,7 @@ class RabbitMQ:
     idle_udp = True
 
     def __init__(self, *, port: int = 5672, program: str | Path = "", **settings: object) -> None:
-        self.ports, self.settings = {"amqp": port}, settings
+        self.ports, self.settings = {"amqp": port, "census": rabbitmq_census.PORT}, settings
         found = find_program(str(program or "rabbitmq-server"), also_in=("/usr/sbin",))
         is_wrapper = (
             found.parent.resolve() in (Path("/usr/sbin"), Path("/usr/bin")) and Path(_UNWRAPPED).exists()
@@ -61,7 +62,7 @@ class RabbitMQ:
             "RABBITMQ_MNESIA_BASE": node.directory / "data",
             "RABBITMQ_LOG_BASE": node.directory,
             "RABBITMQ_LOGS": "-",
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+            **rabbitmq_census.variables(node.listen["amqp"].host, _ERLANG),
         }
         config = "".join(
             f"{name} = {str(value).lower() if isinstance(value, bool) else value}\n"
@@ -70,7 +71,8 @@ class RabbitMQ:
         return Start([self._server], env, files={"rabbitmq.conf": config})
 
     def ready(self, node: Node) -> bool:
-        """Return whether the broker begins the AMQP handshake."""
+        """Return whether the broker lists its queues, and begins the AMQP handshake."""
+        rabbitmq_census.ask((node.host, rabbitmq_census.PORT), ANSWER_S)
         with socket.create_connection((node.host, node.port), ANSWER_S) as server:
             server.sendall(b"AMQP\0\0\x09\x01")
             return server.recv(4096).startswith(b"\1\0\0")

@@ -36,6 +36,7 @@ from crosswind.clusters.user.forwarding import Forwarding
 from crosswind.clusters.user.layout import Layout
 from crosswind.clusters.user.roles import NEWS_S
 from crosswind.system.interface import Node
+from crosswind.system.servers import rabbitmq_census
 
 # How long to wait for what may never come: a port that only an image declares, or that only a debugger would open.
 PORT_S = 3.0
@@ -64,6 +65,7 @@ class StackCluster(SystemCluster):
         self._forwarding = Forwarding()
         self._pids: dict[str, int] = {}
         self._started_s: dict[str, float] = {}
+        self._listening_s: dict[str, float] = {}  # a broker opens its census last, if its image lets it
         self._images: dict[str, Facts] = {}
         # {container: the task that ends with its last start, and has its exit code}
         self._lives: dict[str, asyncio.Task[int]] = {}
@@ -324,6 +326,8 @@ class StackCluster(SystemCluster):
             port = f"port {min(wanted - heard)}" if wanted else "any port"
             self._why[name] = f"; others cannot reach it on {port} (in `services`, correct its kind or port)"
             return False
+        if service.kind == "rabbitmq" and rabbitmq_census.PORT not in heard:
+            return time.monotonic() - self._listening_s.setdefault(name, time.monotonic()) > BUSY_S
         if wanted:
             return True
         if service.kind == "server":

@@ -36,6 +36,7 @@ _USUAL = {
     "postgres": (5432, (".s.PGSQL.5432",)),
     "mysql": (3306, ("mysqld.sock", "mysql.sock", "mariadb.sock")),
     "mongodb": (27017, ("mongodb-27017.sock",)),
+    "rabbitmq": (5672, ()),
     "smtp": (1025, ()),
     "redis": (6379, ("redis.sock", "redis-server.sock", "valkey.sock", "valkey-server.sock")),
 }

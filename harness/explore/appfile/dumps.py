@@ -18,11 +18,12 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.harness.explore.appfile.dump_files import UNREADABLE, BadDump, Script, database_of, opened
 from crosswind.harness.explore.appfile.file import StoreRole
 from crosswind.system.interface import Address, Node
-from crosswind.system.servers import Minio, MongoDB, MySQL, Postgres, Redis, Smtp, Stub
+from crosswind.system.servers import Minio, MongoDB, MySQL, Postgres, RabbitMQ, Redis, Smtp, Stub
 from crosswind.system.servers.programs import find_program
 
 # The developer's own servers often have the usual ports on all addresses.
 _POSTGRES_PORT, _MYSQL_PORT, _REDIS_PORT, _MONGODB_PORT, _STUB_PORT = 15432, 13306, 16379, 17017, 18099
+_RABBITMQ_PORT = 15673
 # These errors, each followed by its statement, lose nothing: they come from --clean, or from a newer pg_dump.
 _HARMLESS = re.compile(
     r'(?:role ".*"|database ".*"|schema "public") already exists|.*parameter "transaction_timeout"'
@@ -42,8 +43,8 @@ def store(name: str, role: StoreRole, here: Path) -> object:
         return _MySQL(name, role)
     if role.store == "redis":
         return Redis(port=_REDIS_PORT)
-    if role.store == "mongodb":
-        return MongoDB(port=_MONGODB_PORT)
+    if role.store in ("mongodb", "rabbitmq"):
+        return MongoDB(port=_MONGODB_PORT) if role.store == "mongodb" else RabbitMQ(port=_RABBITMQ_PORT)
     if role.store in ("s3", "smtp"):
         return Minio() if role.store == "s3" else Smtp()
     return Stub(files=here, port=_STUB_PORT, idempotency_key=role.idempotency_key)

@@ -17,7 +17,7 @@ from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.dump_files import database_of
 from crosswind.harness.explore.judgement.actions import Rules
 
-STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "smtp", "stub")
+STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq", "smtp", "stub")
 MOST_BYTES = 1_000_000
 LOAD_A_DUMP = (
     "Crosswind resets the stores before each trial, so it uses only those that it has started. To use your data,"

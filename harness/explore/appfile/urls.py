@@ -18,7 +18,7 @@ _URL = re.compile(
     r"(?:[^\s/]*@)?(?P<host>[^\s/?\"']*)(?P<rest>\S*)"
 )
 _DATABASES = {"redis": r"(?:^/|[?&]db=)(\d+)", "mongodb": r"^/([\w-]+)"}
-_KINDS = {"postgis": "postgres", "mariadb": "mysql"}
+_KINDS = {"postgis": "postgres", "mariadb": "mysql", "amqp": "rabbitmq"}
 # Applications load these files by themselves, but a variable of the environment wins over them.
 _ENV_FILES = (".env", ".env.development", ".env.local", ".env.development.local")
 
@@ -49,6 +49,8 @@ def inherited_urls(file: AppFile) -> dict[str, str]:
 def store_url(file: AppFile, name: str, scheme: str = "") -> str:
     """Return the URL of the data store `name`. The URL contains a $VARIABLE in place of the host and port."""
     role, address = file.stores[name], f"${variable(name)}"
+    if role.store == "rabbitmq":
+        return f"amqp://guest:guest@{address}"
     usual, user, database = {
         "postgres": ("postgresql", "postgres", role.database or "postgres"),
         "mysql": ("mysql", "root", role.database or "test"),

@@ -18,7 +18,7 @@ from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import Stack
 from crosswind.clusters.user.backends.stack import StackCluster
 from crosswind.harness.errors import PlanError
-from crosswind.harness.explore.state import mongodb, mysql, postgres, redis, s3
+from crosswind.harness.explore.state import mongodb, mysql, postgres, rabbitmq, redis, s3
 from crosswind.harness.explore.state.exchanges import Exchanges
 from crosswind.harness.explore.state.file_store import Files
 from crosswind.harness.explore.state.files import Calls, Folder
@@ -47,6 +47,7 @@ from crosswind.system.servers import (
     Redis,
     Smtp,
     Stub,
+    rabbitmq_census,
 )
 
 _SESSION_ID = re.compile(r"[\w-]{16,}")
@@ -55,6 +56,8 @@ _DRIVERS = {
     "mysql": (MySQL, "pymysql", mysql.NO_DRIVER),
     "mongodb": (MongoDB, "pymongo", "MongoDB needs the driver of the extra `mongodb`: pip install pymongo"),
 }
+# Without its driver, such a store is a gap.
+_OPTIONAL = {"s3": "boto3", "rabbitmq": "pika"}
 
 
 @dataclass(frozen=True)
@@ -91,16 +94,7 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
 
     Raises StoreError if a role is an external server, since a reset would delete its data.
     """
-    stores, unread = [], {}
-    for name, service in stack.services.items() if (stack := _stack(app)) else ():
-        if service.gap and name not in skip:
-            unread[holders.role_of(name)] = service.gap
-        if service.kind == "stub":
-            stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
-        elif (login := service.login) and service.count and name not in skip:
-            address = app.address(name, str(login.port), direct=True)
-            at = address.host, address.port
-            stores.append(Store(name, login.protocol, at, login.user, login.password, login.database))
+    stores, unread = _of_compose(app, skip)
     for name, role in _roles(app, skip):
         if isinstance(role, External):
             raise StoreError(
@@ -112,14 +106,17 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
             stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
         elif isinstance(role, Smtp):
             stores.append(Store(name, "smtp"))
-        elif isinstance(role, (Kafka, RabbitMQ)):
+        elif isinstance(role, RabbitMQ):
+            address = app.address(name, direct=True)
+            stores.append(_broker(app, name, address, app.address(name, "census", direct=True)))
+        elif isinstance(role, Kafka):
             unread[name] = f"{name}: its data is neither read nor reset"
         elif isinstance(role, (Postgres, MySQL, Redis, MongoDB, Minio)):
             stores.append(_server(name, role, app.address(name, direct=True)))
-    for store in [it for it in stores if it.kind == "s3" and lacks("boto3")]:
+    for store in [it for it in stores if it.kind in _OPTIONAL and lacks(_OPTIONAL[it.kind])]:
         stores.remove(store)
         unread[holders.role_of(store.name)] = (
-            f"{store.name}: to read and reset its objects, pip install boto3"
+            f"{store.name}: to read and reset its data, pip install {_OPTIONAL[store.kind]}"
         )
     # Any server beside the application's own may accept mail.
     known = {it.name for it in stores if it.kind != "smtp"}
@@ -129,6 +126,34 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     if unread or len(servers) > 1 or any(it.kind == "smtp" for it in stores):
         stores.append(Store("the exchanges", "exchanges", tracker=partial(Exchanges, app, unread)))
     return stores
+
+
+def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str, str]]:
+    """Return the stores of a Compose file, and {role: why it is not read} for the others."""
+    stores, unread = [], {}
+    for name, service in stack.services.items() if (stack := _stack(app)) else ():
+        if service.gap and name not in skip:
+            unread[holders.role_of(name)] = service.gap
+        if service.kind == "stub":
+            stores.append(Store(name, "stub", file=app.node(name).directory / Stub.CALLS))
+        elif (login := service.login) and service.count and name not in skip:
+            address = app.address(name, str(login.port), direct=True)
+            at = address.host, address.port
+            if login.protocol != "rabbitmq":
+                stores.append(Store(name, login.protocol, at, login.user, login.password, login.database))
+            elif (port := str(rabbitmq_census.PORT)) in app.node(name).address:
+                stores.append(_broker(app, name, address, app.address(name, port, direct=True)))
+            else:
+                unread[holders.role_of(name)] = (
+                    f"{name} is not read, since it ignores ${rabbitmq_census.ARGUMENTS}"
+                )
+    return stores, unread
+
+
+def _broker(app: App, name: str, amqp: Address, census: Address) -> Store:
+    return Store(
+        name, "rabbitmq", tracker=partial(rabbitmq.Queues, app, name, amqp, (census.host, census.port))
+    )
 
 
 def _server(name: str, role: Postgres | MySQL | Redis | MongoDB | Minio, address: Address) -> Store:

@@ -14,7 +14,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Literal, Protocol, runtime_checkable
 
-Kind = Literal["postgres", "mysql", "sqlite", "redis", "stub", "smtp", "mongodb", "s3", "exchanges"]
+Kind = Literal[
+    "postgres", "mysql", "sqlite", "redis", "stub", "smtp", "mongodb", "s3", "rabbitmq", "exchanges"
+]
 Row = Mapping[str, Any]
 # {(table, a row in the tracker's own exact spelling): the copies gained, or lost if negative}
 Delta = dict[tuple[str, Any], int]

@@ -1,11 +1,13 @@
-"""Mail, MongoDB and S3 on real servers, and stores that cannot be read."""
+"""Mail, MongoDB, S3 and RabbitMQ on real servers, and stores that cannot be read."""
 
 import random
+import re
 import urllib.request
 from contextlib import closing, suppress
 from pathlib import Path
 
 import boto3
+import pika
 import pymongo
 import pytest
 
@@ -17,7 +19,11 @@ from tests.harness.explore.appfile.test_command import run
 from tests.systems.protocols.test_bugs_by_name import installed
 
 pytestmark = [pytest.mark.slow, pytest.mark.systems]
-SERVERS = {"mongodb": (crosswind.MongoDB, "mongodb"), "s3": (crosswind.Minio, "minio")}
+SERVERS = {
+    "mongodb": (crosswind.MongoDB, "mongodb"),
+    "s3": (crosswind.Minio, "minio"),
+    "rabbitmq": (crosswind.RabbitMQ, "amqp"),
+}
 
 
 def server(kind):
@@ -28,22 +34,24 @@ def server(kind):
     ("kind", "table", "port"),
     [
         ("smtp", "store:mails", 18471),
-        pytest.param("mongodb", "receipts", 18472, marks=pytest.mark.long),
-        pytest.param("s3", "store:receipts", 18473, marks=pytest.mark.long),
+        ("mongodb", "receipts", 18472),
+        ("s3", "store:receipts", 18473),
+        ("rabbitmq", "store:receipts", 18474),
     ],
 )
 def test_a_doubled_receipt_is_found_and_its_twin_passes(kind, table, port, tmp_path):
     if kind in SERVERS:
         server(kind)
     (tmp_path / "app.toml").write_text(f"""
+        known = ["acknowledged:pay:{table}:doubled"]
         commands.pay = "curl -sS -X POST $URL/pay"
+        commands.twin = "curl -sS -X POST $URL/twin"
         roles.store = "{kind}"
         roles.api = {{ port = {port}, run = "$PYTHON {Path(__file__).with_name("receipts.py")}" }}""")
-    command = f"KIND={kind} crosswind explore app.toml pay --faults=lose-reply,error-reply"
-    code, output = run(f"{command} -x", tmp_path)
-    assert code == 1 and f"acknowledged:pay:{table}:doubled" in output, output
-    code, output = run(f"FIXED=yes {command}", tmp_path)
-    assert code == 0, output
+    # One exploration starts the server only once. It passes only if the known finding is the only difference.
+    code, output = run(f"KIND={kind} crosswind explore app.toml pay twin --faults=lose-reply", tmp_path)
+    assert code == 0 and f"acknowledged:pay:{table}:doubled: pay answered 204" in output, output
+    assert re.search(rf"twin: [1-9]\d* trials?; it changes {table}", output), output
 
 
 def check_random_changes(stores, change, dump, rounds):
@@ -120,6 +128,41 @@ def test_s3_is_read_and_reset():
             s3.put_object(Bucket="files", Key="a", Body=b"first")
             with Stores(stores_of(app)) as stores:
                 check_random_changes(stores, change, dump, 15)
+
+
+@pytest.mark.long
+def test_rabbitmq_is_read_and_reset():
+    def rows():
+        return [(it.table, (it.new or it.old).get("body"), bool(it.new)) for it in stores.read()]
+
+    with (
+        crosswind.start(mq=server("rabbitmq")) as app,
+        pika.BlockingConnection(pika.URLParameters(f"amqp://{app.address('mq')}")) as broker,
+    ):
+        channel = broker.channel()
+        channel.confirm_delivery()
+        for name, more in {"classic": {}, "quorum": {"x-delivery-limit": 1}}.items():
+            channel.queue_declare(name, durable=True, arguments={"x-queue-type": name, **more})
+            channel.queue_bind(name, "amq.fanout")
+        for body in "bca":
+            channel.basic_publish("amq.fanout", "key", body, pika.BasicProperties(headers={"n": 1}))
+        with Stores(stores_of(app)) as stores:
+            for name in ("classic", "quorum") * 2:
+                method, properties, body = channel.basic_get(name, auto_ack=True)
+                assert (method.routing_key, properties.headers["n"], body) == ("key", 1, b"b")
+                channel.basic_publish("", name, "d")
+                assert rows() == [(f"mq:{name}", "d", True), (f"mq:{name}", "b", False)]
+                stores.reset()
+                assert not rows()
+            channel.queue_declare("held", durable=True)
+            channel.basic_consume("held", print)
+            for _ in range(2):
+                channel.basic_publish("", "held", "e")
+                assert rows() == [("mq:held", None, True)]
+                stores.reset()
+            assert not stores.gaps and "counted, but not reset" in stores.notes[0]
+            channel.queue_declare("log", durable=True, arguments={"x-queue-type": "stream"})
+            assert not rows() and "`mq:log` is a stream" in stores.gaps[0]
 
 
 def test_a_store_that_cannot_be_read_is_a_gap_only_once_it_is_called():
