@@ -225,7 +225,10 @@ def _count_signs(service: Settings, signs: _Signs) -> int:
     return sum(
         (
             any(str(port).removesuffix("/tcp") == str(signs.port) for port in ports),
-            any(re.fullmatch(signs.variables, name) for name in service.of_image | service.of_file),
+            any(
+                re.fullmatch(signs.variables, name.removesuffix("_FILE"))
+                for name in service.of_image | service.of_file
+            ),
             any(re.match(signs.folders, mount["target"]) for mount in said.get("volumes", ())),
             bool(re.search(signs.probes, " ".join(said.get("healthcheck", {}).get("test", ())))),
             bool(re.fullmatch(signs.images, service.name)),

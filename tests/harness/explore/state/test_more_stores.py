@@ -5,6 +5,7 @@ import re
 import urllib.request
 from contextlib import closing, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 import boto3
 import pika
@@ -136,7 +137,7 @@ def test_rabbitmq_is_read_and_reset():
         return [(it.table, (it.new or it.old).get("body"), bool(it.new)) for it in stores.read()]
 
     with (
-        crosswind.start(mq=server("rabbitmq")) as app,
+        crosswind.start(SimpleNamespace(roles={"mq": server("rabbitmq")}, start_s=300)) as app,
         pika.BlockingConnection(pika.URLParameters(f"amqp://{app.address('mq')}")) as broker,
     ):
         channel = broker.channel()
