@@ -121,26 +121,17 @@ class CasePlanner:
     def afresh(self, run: Callable[[], Attempt]) -> Attempt:
         """Make an attempt on fresh programs, and again if the runner has had to learn more and so made it twice."""
         for _ in range(_FRESH_TRIES):
-            self._refresh()
-            if not (expected := self._runner.expected).serial:
-                expected.learn_again()
+            expected = self._runner.expected
+            self._runner.bench.recovery.take(expected.case, Step.RESTART)
+            expected.controls.good_run(expected.case.actions)
             version, made = expected.version, run()
             if made.trial.finding or expected.version == version:
                 break
         return made
 
-    def _refresh(self) -> None:
-        runner = self._runner
-        case = runner.expected.case
-        if runner.bench.programs or runner.rig.keeps_cluster:
-            runner.bench.recovery.take(case, Step.RESTART)
-            runner.expected.controls.good_run(case.actions)
-        else:  # a scenario may keep a client for each cluster
-            runner.rig.verify()
-            runner.cluster.end()
-
     def record(self, point: Point, made: Attempt) -> None:
-        made.was_hit = True  # the runner may have made this very trial more than once
+        # Only programs can remember a fault, and the runner may have made this very trial more than once.
+        made.was_hit = bool(self._runner.bench.programs)
         self._has_news |= not point.later and self._is_news(made.faulted)
         if made.trial.outcome is Outcome.WAITED:
             self._result.account.leave_out(PAIRS if point.then else FAULTS, point, _PATIENT, Effect.NONE)

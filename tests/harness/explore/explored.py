@@ -87,6 +87,22 @@ def stores(correct, listen, address):
     serve(listen, handle)
 
 
+def retries_once(correct, listen, address):
+    import redis
+
+    db, retries = connect(address), [1]
+
+    def handle(key):
+        for write in (db.persist, db.incr):
+            try:
+                write(key)
+            except redis.ConnectionError:
+                if retries and retries.pop() and not correct:
+                    write(key)
+
+    serve(listen, handle)
+
+
 def charges(correct, listen):
     serve(listen, lambda key: note(key, once=correct))
 

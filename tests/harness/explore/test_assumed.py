@@ -5,6 +5,7 @@ import functools
 import itertools
 import time
 from collections import Counter
+from urllib.request import urlopen
 
 import psycopg
 import pytest
@@ -91,8 +92,7 @@ def failures(scenario, faults="lose-reply", system=None, **options):
 
 
 @twins
-@pytest.mark.parametrize("judge", [False, pytest.param(True, marks=pytest.mark.long)])
-def test_an_earlier_fault_has_used_up_the_only_retry(is_correct, judge):
+def test_an_earlier_fault_has_used_up_the_only_retry(is_correct):
     spent = set()
 
     def vote(app, key):
@@ -104,9 +104,21 @@ def test_an_earlier_fault_has_used_up_the_only_retry(is_correct, judge):
                     if app not in spent:
                         spent.add(app)
                         write()
-        assert judge or connect(app, direct=True).get(key) == b"1"
+        assert connect(app, direct=True).get(key) == b"1"
 
-    assert failures(vote, judge=judge) == ([] if is_correct else ["lose-reply client -> db: INCRBY -> ok"])
+    assert failures(vote) == ([] if is_correct else ["lose-reply client -> db: INCRBY -> ok"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["broken", "correct"])
+def test_the_stores_judge_a_trial_after_a_restart(version):
+    def vote(app, key):
+        urlopen(f"http://{app.address('api')}/votes", b"").close()
+
+    command = ["{python}", "{here}/explored.py", "retries_once", version, "{listen}", "{db}"]
+    system = {"db": crosswind.Redis(), "api": crosswind.Program(command, port=8000)}
+    found = failures(vote, system=system, judge=True)
+    assert found == (["lose-reply api -> db: INCRBY -> ok"] if version == "broken" else [])
 
 
 @twins
