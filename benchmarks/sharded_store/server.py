@@ -161,7 +161,7 @@ class Node:
             for node in range(len(self.addresses)) if f == "scan" else [self.owner(key)]:
                 parts[node].append([key, value if f == "scan" else key])
         self.active.add(name)
-        asked, at, rows = [], 0, {}
+        asked, at, rows = [], 0, dict[str, Any]()
         try:
             start = await self.call(oracle, "timestamp")
             for node, spans in parts.items():
