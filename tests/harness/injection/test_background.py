@@ -32,16 +32,16 @@ def elsewhere(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(("system", "validity"), [(Refusing, "vacuous"), (Mistaken, "unknown")])
 def test_actions_that_do_not_work_are_no_pass(system, validity):
-    result = crosswind.run(system, "txn", "none", time_limit_s=3, background_maintenance=True)
-    assert result.validity == validity
-    assert any("the action checkpoint" in it.summary for it in result.verdicts)
+    with pytest.raises(AssertionError, match=rf"(?s)^{validity.upper()}.*the\s+action\s+checkpoint"):
+        crosswind.run(system, "txn", "none", time_limit_s=3, background_maintenance=True)
 
 
 @pytest.mark.long
 def test_actions_in_the_background_meet_open_transactions(monkeypatch):
     monkeypatch.setenv(BUG, "early-recovery")
     options = {"time_limit_s": 60, "rate": 300, "fail_fast": True, "background_maintenance": True}
-    assert crosswind.run(ShardedStore, "txn+bank", "latency", **options).validity == "no"
+    with pytest.raises(AssertionError, match=r"^FAIL"):
+        crosswind.run(ShardedStore, "txn+bank", "latency", **options)
 
 
 @pytest.mark.long
