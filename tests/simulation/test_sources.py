@@ -21,6 +21,7 @@ SOURCES = sorted(
         *(
             "system/orchestrator/control_plane/replica.py",
             "system/orchestrator/control_plane/state_machine.py",
+            "checkers/raft/event_rules.py",
             "checkers/raft/watchdog.py",
         ),
         *("harness/clients/load.py", "harness/injection/injector.py", "harness/watch.py", "workloads/*.py"),
