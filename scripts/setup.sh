@@ -34,7 +34,8 @@ else
     fi
     get_minio &
     {
-        PIP_CONSTRAINT=constraints.txt "$VENV/bin/python" -m pip install --disable-pip-version-check -e "$wanted" 2>&1
+        # Most modules are never imported, so compiling all would waste time.
+        PIP_CONSTRAINT=constraints.txt "$VENV/bin/python" -m pip install --disable-pip-version-check --no-compile -e "$wanted" 2>&1
         echo "exit $?"
     } | awk '
         /^ *Downloading .*whl \(/ { print "  " $2, $3, $4; fflush() }
