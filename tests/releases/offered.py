@@ -1,6 +1,6 @@
 """The public names of a source tree, and those of them that today's code lacks.
 
-`python tests/releases/offered.py TREE | xz > RELEASE.names.xz` lists them for a release.
+`python tests/releases/offered.py TREE | xz > RELEASE.names.xz` listed them up to 0.4.0. Later releases pin less: see promised.py.
 """
 
 import ast
@@ -50,7 +50,7 @@ def lacking(line):
     """Return what is missing of a line of `names_in`; "" if nothing is."""
     module, *rest = line.split()
     try:
-        thing = import_module(f"crosswind.{module}")
+        thing = import_module(f"crosswind.{module}".rstrip("."))
         thing = reduce(getattr, rest[0].split(".") if rest else (), thing)
     except (ImportError, AttributeError) as error:
         is_an_extra = isinstance(error, ModuleNotFoundError) and not error.name.startswith("crosswind")

@@ -13,6 +13,7 @@ import pytest
 from crosswind._moved import MOVED
 from crosswind.harness.cli import main
 from tests.releases.offered import lacking
+from tests.releases.promised import words
 
 HISTORY = Path(__file__).parent.parent / "histories" / "register-valid.edn"
 # {a module: the extra that it imports}. The wheel is tested without the extras.
@@ -50,6 +51,14 @@ def test_every_public_name_of_a_release_is_there_with_its_arguments(release):
         lzma.decompress(Path(__file__).with_name(f"{release}.names.xz").read_bytes()).decode().splitlines()
     )
     assert len(lines) > 5000 and [*filter(None, map(lacking, lines))] == []
+
+
+@pytest.mark.parametrize("release", ["a6a770b"])
+def test_what_the_reference_of_a_release_promised_is_there(release):
+    text = lzma.decompress(Path(__file__).with_name(f"{release}.promised.xz").read_bytes()).decode()
+    old_words, old_names = (part.splitlines() for part in text.split("\n\n"))
+    assert len(old_words) > 200 and {*old_words} - {*words()} == set()
+    assert len(old_names) > 500 and [*filter(None, map(lacking, old_names))] == []
 
 
 def test_checkers_without_the_prefix_are_the_same_objects(python):
