@@ -47,21 +47,22 @@ ONLY_ON_HOSTS = [
 ]
 # Only proxies can close a connection.
 ROWS = [row for row in BROKEN if row[0].nemesis != "close"] + ONLY_ON_HOSTS
-# Faults and targets that only combine what other rows show on hosts.
-COMBINED = {"churn", "slow-ack", "deposed", "bare-majority", "rotate", "crash-point", "halves", "bridge"}
-COMBINED |= {"upgrade", "slow-node"}
+# These only combine partitions, kills and changes of members, with the same code on every backend. So they run
+# only behind the proxies.
+COMBINED = {"churn", "deposed", "bare-majority", "rotate", "membership-partition"}
+# Variants of what other rows show on hosts.
+VARIANTS = {"slow-ack", "crash-point", "halves", "bridge", "upgrade", "slow-node"}
 # Hosts harm processes and disks with the same code as local processes do. Of these, the gate runs only KILL_ALL,
 # PAUSE, CLOCK and POWER_OFF here: one for each way in which that code reaches into a host.
-SHARED = {"stop", "disk", "bit-rot", "membership", "membership-partition", "wipe", "maintenance"}
+SHARED = {"stop", "disk", "bit-rot", "membership", "wipe", "maintenance"}
 
 
 def is_at_night(scene):
-    return scene in (KILL_ONE, PAUSE_QUEUE) or not (COMBINED | SHARED).isdisjoint(
-        {scene.nemesis, scene.target}
-    )
+    return scene == KILL_ONE or not (VARIANTS | SHARED).isdisjoint({scene.nemesis, scene.target})
 
 
 def cases(rows):
+    rows = [row for row in rows if row[0].nemesis not in COMBINED and row[0] != PAUSE_QUEUE]
     return [pytest.param(*row, marks=pytest.mark.long if is_at_night(row[0]) else ()) for row in rows]
 
 

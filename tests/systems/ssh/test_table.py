@@ -8,20 +8,35 @@ from crosswind.checkers.verdict import Validity
 from tests.systems import feed
 from tests.systems.stores import described, on_hosts, operated, snapshots
 from tests.systems.test_broken_stores import name, run
-from tests.systems.test_broken_stores_on_hosts import ROWS
+from tests.systems.test_broken_stores_on_hosts import NO_ANSWERS, REFUSED, ROWS
 
 pytestmark = pytest.mark.slow
 
 # The gate runs the first row of one fault for each kind of request that an agent serves: rules and queues for
-# packets, connections, signals, clocks, disks and their crash points. The other faults send the same requests.
+# packets, connections, signals, clocks, disks and their crash points.
 IN_GATE = {"partition", "latency", "reset", "kill", "pause", "clock", "power-off", "crash-point"}
-FIRST_ROWS = {row[0].nemesis: row for row in reversed(ROWS) if row[0].nemesis in IN_GATE}.values()
+# The long tests add one row for each further thing that an agent or its shaper does.
+AT_NIGHT = {
+    "stop",
+    "slow-node",
+    "disk",
+    "bit-rot",
+    "wipe",
+    "membership",
+    "upgrade",
+    "lose-reply",
+    "delay-request",
+    "duplicate",
+}
+FIRST_ROWS = {row[0].nemesis: row for row in reversed(ROWS)}
 
 
 def cases(pick):
-    first = [pick(row) for row in FIRST_ROWS]
-    picked = [it for at, it in enumerate(map(pick, ROWS)) if it not in map(pick, ROWS[:at])]
-    return [pytest.param(*it, marks=() if it in first else pytest.mark.long) for it in picked]
+    at_night = [FIRST_ROWS[fault] for fault in sorted(AT_NIGHT)]
+    at_night += [row for row in ROWS if row[0] in (REFUSED, NO_ANSWERS)]
+    return [pick(FIRST_ROWS[fault]) for fault in sorted(IN_GATE)] + [
+        pytest.param(*pick(row), marks=pytest.mark.long) for row in at_night
+    ]
 
 
 @pytest.mark.usefixtures("oldest_python")
