@@ -63,6 +63,7 @@ x-health: &health
   interval: 1s # and five once it is healthy: see node/health.sh
   timeout: 15s
   retries: 10
+  start_period: 120s # on a busy machine, a start takes longer than ten checks; the first success ends it
 
 x-control-plane: &control-plane
   <<: *container

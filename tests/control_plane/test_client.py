@@ -8,10 +8,12 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import grpc
 import pytest
 
+from crosswind.system.orchestrator.attempt import AttemptRefusedError
 from crosswind.system.orchestrator.client import (
     Answer,
     Append,
@@ -156,15 +158,23 @@ def test_following_goes_to_the_named_leader_by_its_own_address_book() -> None:
 
 @pytest.mark.slow
 def test_following_tries_all_nodes_until_its_deadline() -> None:
+    """It uses no gRPC, whose deadlines follow the real clock."""
+
     async def body() -> None:
-        a, b = Script(NOT_LEADER), Script(NOT_LEADER)
-        async with serving(a=a, b=b) as addresses:
-            started = now_s()
-            with pytest.raises(Refused) as caught:
-                await submit(addresses, Append("l", "1"), attempt_timeout_s=TIMEOUT_S)
-        assert caught.value.node in ("a", "b")
-        assert 3 * TIMEOUT_S <= now_s() - started < 10 * TIMEOUT_S
-        assert 1 < len(a.asked) < 100 and 1 < len(b.asked) < 100
+        nodes = {name: Mock(ask=AsyncMock(side_effect=AttemptRefusedError("no leader"))) for name in "ab"}
+        client = Client(
+            dict.fromkeys(nodes, ""),
+            cluster_id="c",
+            client_id="k",
+            attempt_timeout_s=TIMEOUT_S,
+            converse=lambda node, _: nodes[node],
+        )
+        started = now_s()
+        with pytest.raises(Refused) as caught:
+            await client.submit(Append("l", "1"))
+        assert caught.value.node in nodes
+        assert 3 * TIMEOUT_S <= now_s() - started < 4 * TIMEOUT_S
+        assert all(1 < node.ask.call_count < 100 for node in nodes.values())
 
     finish(body())
 

@@ -136,7 +136,7 @@ def test_a_fault_ends_with_the_harness(tmp_path: Path) -> None:
         check=False,
     )
     assert "'proof': 'succeeded'" in done.stdout, done.stderr
-    deadline_s = time.monotonic() + 10
+    deadline_s = time.monotonic() + 60
     while Path(tmp_path, "paused").exists():
         assert time.monotonic() < deadline_s
         time.sleep(0.02)

@@ -72,7 +72,7 @@ def test_the_next_start_removes_what_a_killed_process_left(tmp_path: Path) -> No
         with (left / "stdout.log").open() as log:
             bystander = subprocess.Popen(sleep, cwd=left, stdin=log)
         with temporary() as ours:
-            assert [server.wait(5) for server in servers] == [-signal.SIGKILL] * 2
+            assert [server.wait(60) for server in servers] == [-signal.SIGKILL] * 2
             bystander.terminate()
             assert bystander.wait() == -signal.SIGTERM
             assert not left.exists()

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from crosswind.clusters.orchestrator.docker import DockerCluster
 from crosswind.system.orchestrator.client import Append, Refused, Unresolved
+from tests.fastest import fastest
 
 T = TypeVar("T")
 Link = tuple[str, str]
@@ -153,7 +154,11 @@ class Running:
         after = self.until(self._counts_with_dwell, bool)
         for link, counts in (after or {}).items():
             assert [counts[harm] - before[link][harm] for harm in HARMS] == [0] * len(HARMS), link
-            assert counts["dwell_ms"] < 25 + 40, (link, counts)  # nothing is added; but the host may be busy
+            if counts["dwell_ms"] >= 25 + 40:  # a delay is left, or the machine was busy
+                fastest(
+                    lambda link=link: self.until(self._counts_with_dwell, bool)[link]["dwell_ms"],
+                    below=25 + 40,
+                )
 
     async def _counts_with_dwell(self) -> dict[str, Any] | None:
         """Once there were packets on every link lately. Followers have keepalives for each other alone."""

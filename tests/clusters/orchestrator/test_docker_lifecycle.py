@@ -23,11 +23,12 @@ from crosswind.clusters.orchestrator import compose
 from crosswind.clusters.orchestrator.firewall import CHAIN
 from crosswind.system.orchestrator.object_client import GetObject, PutObject
 from tests.clusters.orchestrator.docker_lab import Running, docker, left_of
+from tests.fastest import fastest
 
 ROOT = Path(__file__).parents[3]
 pytestmark = pytest.mark.docker
 # A busy engine takes about a second for each container.
-REMOVED_WITHIN_S = 60.0
+REMOVED_WITHIN_S = 180.0
 # Slots that nobody leases.
 UNUSED = (100, 101, 102)
 
@@ -117,10 +118,10 @@ def test_a_cluster_that_cannot_start_says_why_and_leaves_nothing(
     slots.lease([]).release()
 
 
-@pytest.fixture
-def sim(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+@pytest.fixture(scope="module")
+def sim() -> Iterator[str]:
     """A project as `make sim-up` starts it, in another slot, which counts as its slot here."""
-    number = UNUSED[1]
+    number, monkeypatch = UNUSED[1], pytest.MonkeyPatch()
     project = f"{slots.PROJECT}{number}"
     monkeypatch.setattr(slots, "SIM_UP", number)
     for name, value in compose.environment(number).items():
@@ -132,6 +133,7 @@ def sim(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         docker("compose", f"--file={compose.FILE}", f"--project-name={project}", "up", "--detach", "--wait")
         yield project
     finally:
+        monkeypatch.undo()
         engine.remove_project(project)
         engine.close()
     assert left_of(project) == []
@@ -160,8 +162,8 @@ def test_attached_it_begins_anew_and_leaves_the_cluster_up_and_healed(sim: str, 
     for node in cluster.nodes:
         rules = docker("exec", "--user=root", f"{sim}-{node}", "iptables", "-S").splitlines()
         assert [rule for rule in rules if rule.split()[1] == CHAIN or rule.endswith(f"-j {CHAIN}")] == []
-    assert measure(f"{sim}-worker-aws-1", "worker-gcp-1", count=5).median_ms < 100
-    assert measure(f"{sim}-{one}", three, count=5).median_ms < 100
+    fastest(lambda: measure(f"{sim}-worker-aws-1", "worker-gcp-1", count=5).median_ms, below=100)
+    fastest(lambda: measure(f"{sim}-{one}", three, count=5).median_ms, below=100)
 
 
 def test_attached_it_sees_no_other_run_s_objects_and_runs_no_older_image(

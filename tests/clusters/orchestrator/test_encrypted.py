@@ -37,9 +37,14 @@ def test_an_encrypted_cluster(tmp_path: Path) -> None:
                 return states is not None and list(states["workers"].values()) == ["online"] * 4
 
             await wait_for_async(all_online, "the workers, which register with their certificate")
-            trips = (await cluster.delay([PAIR], 150, 0))["client-aws->cp-aws-1"]
-            assert trips["rtt_before_ms"] < 100
-            assert trips["rtt_ms"] >= 150
+
+            async def is_slow_only_when_delayed() -> bool:
+                trips = (await cluster.delay([PAIR], 150, 0))["client-aws->cp-aws-1"]
+                await cluster.undelay([PAIR])
+                assert trips["rtt_ms"] >= 150
+                return trips["rtt_before_ms"] < 100
+
+            await wait_for_async(is_slow_only_when_delayed, "a round trip that the machine did not delay")
             with pytest.raises(ClusterError, match="only packets can be cut"):
                 await cluster.cut([PAIR], "messages")
         finally:

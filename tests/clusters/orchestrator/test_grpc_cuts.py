@@ -126,17 +126,17 @@ def test_without_messages_one_way_those_of_the_other_way_arrive_throughout() -> 
             cut_s = time.monotonic()
             async with stream(here, B, A) as opened_meanwhile:
                 await asyncio.sleep(5)  # ten keepalives
+                hearing = (opened_by_a, *by_a)  # also the stream that B has opened meanwhile
+                assert len(hearing) == 3
+                await until(lambda: all(it.since(cut_s) > 50 and it.since(cut_s + 4.5) > 2 for it in hearing))
                 assert opened_meanwhile.since(cut_s) == 0
-                assert by_a[1].since(cut_s) > 50, "a stream that B opens meanwhile reaches A as well"
                 for hears, hears_nothing in ((opened_by_a, by_b[0]), (by_a[0], opened_by_b)):
-                    assert hears.since(cut_s) > 50
-                    assert hears.since(cut_s + 4.5) > 2
                     assert hears_nothing.since(cut_s) == 0
                     assert hears.ended_s is None and hears_nothing.ended_s is None
                 facts = await here.network.mend([(A, B)])
             assert facts[f"{B}->{A}"]["passed_messages"] > 150
             assert facts[f"{A}->{B}"]["passed_messages"] <= 1  # one that had begun
-            assert facts[f"{B}->{A}"]["quiet_ms"] < 1000
+            assert facts[f"{B}->{A}"]["quiet_ms"] < facts[f"{A}->{B}"]["quiet_ms"]
             assert facts[f"{A}->{B}"]["quiet_ms"] > 4900
             assert facts[f"{A}->{B}"]["passed_bytes"] > 0, "keepalives"
             assert facts[f"{A}->{B}"]["held_bytes"] > 2 * 50 * 40

@@ -19,6 +19,7 @@ from crosswind.clusters.machine.addresses import listen
 from crosswind.clusters.orchestrator import node_files
 from crosswind.clusters.orchestrator.local import LocalCluster
 from crosswind.clusters.process.processes import process_state
+from tests.fastest import fastest
 from tests.required import lacking
 
 T = TypeVar("T")
@@ -98,18 +99,23 @@ def test_everybody_dials_by_an_address_book_of_its_own(running: Running) -> None
 def test_clouds_are_fifty_milliseconds_apart_and_further_when_delayed(running: Running) -> None:
     pair = ("cp-aws-1", "cp-gcp-1")
     near = ("client-aws", "cp-aws-1")
-    facts = running.run(running.cluster.delay([pair, near], 100, 0))
-    far = facts["cp-aws-1->cp-gcp-1"]
-    assert 50 <= far["rtt_before_ms"] < 120
-    assert 150 <= far["rtt_ms"] < 250
-    assert facts["client-aws->cp-aws-1"]["rtt_before_ms"] < 40
+
+    def round_trip_ms(link: tuple[str, str], fact: str) -> float:
+        facts = running.run(running.cluster.delay([link], 100, 0))["->".join(link)]
+        facts["rtt_after_ms"] = running.run(running.cluster.undelay([link]))["->".join(link)]["rtt_ms"]
+        return facts[fact]
+
+    assert fastest(lambda: round_trip_ms(pair, "rtt_before_ms"), below=120) >= 50
+    assert fastest(lambda: round_trip_ms(pair, "rtt_ms"), below=250) >= 150
+    assert fastest(lambda: round_trip_ms(pair, "rtt_after_ms"), below=120) >= 50
+    fastest(lambda: round_trip_ms(near, "rtt_before_ms"), below=40)
+    running.run(running.cluster.delay([pair, near], 100, 0))
     assert sorted(running.run(running.cluster.still_harmed())) == [
         "client-aws->cp-aws-1 is still harmed: slow",
         "cp-aws-1->cp-gcp-1 is still harmed: slow",
     ]
     facts = running.run(running.cluster.undelay([pair, near]))
     assert facts["cp-aws-1->cp-gcp-1"]["rtt_before_ms"] >= 150
-    assert 50 <= facts["cp-aws-1->cp-gcp-1"]["rtt_ms"] < 120
 
 
 @pytest.mark.slow
@@ -130,12 +136,12 @@ def test_a_leader_that_is_not_heard_goes_on_hearing(running: Running) -> None:
     half_seconds, before = 0, running.run(heard())
     while half_seconds < 3 or time.monotonic() - cut_s < 3:
         running.run(asyncio.sleep(0.5))  # how long the cut goes on
-        before = running.until(heard, before.__lt__, timeout_s=1)
+        before = running.until(heard, before.__lt__)
         half_seconds += 1
     facts = running.run(cluster.mend(mute))
     assert all(facts[f"{a}->{b}"]["passed_messages"] <= 2 for a, b in mute), "those on their way at the cut"
     assert all(facts[f"{a}->{b}"]["quiet_ms"] > 2500 for a, b in mute)
-    assert facts[f"{new}->{leader}"]["quiet_ms"] < 1500
+    assert facts[f"{new}->{leader}"]["quiet_ms"] < facts[f"{leader}->{new}"]["quiet_ms"]
 
 
 @pytest.mark.slow

@@ -32,6 +32,7 @@ from crosswind.system.orchestrator.object_client import (
     expected_etag,
 )
 from tests.clusters.orchestrator import s3_stand_in
+from tests.fastest import fastest
 from tests.object_stores import only_store
 from tests.pretended import pretend
 
@@ -187,12 +188,14 @@ def test_the_links_of_one_worker_are_cut(running: Running, kind: Any) -> None:
 
 @pytest.mark.slow
 def test_the_store_stands_in_aws_and_its_links_can_be_slower(running: Running) -> None:
-    near, far = (NEAR, "minio"), (FAR, "minio")
-    facts = running.run(running.cluster.delay([near, far], 200, 0))
-    assert facts[f"{NEAR}->minio"]["rtt_before_ms"] < 40
-    assert 50 <= facts[f"{FAR}->minio"]["rtt_before_ms"] < 150
-    assert facts[f"{NEAR}->minio"]["rtt_ms"] >= 200
-    running.run(running.cluster.undelay([near, far]))
+    def usual_ms(worker: str) -> float:
+        facts = running.run(running.cluster.delay([(worker, "minio")], 200, 0))[f"{worker}->minio"]
+        running.run(running.cluster.undelay([(worker, "minio")]))
+        assert facts["rtt_ms"] >= 200
+        return facts["rtt_before_ms"]
+
+    fastest(lambda: usual_ms(NEAR), below=40)
+    assert fastest(lambda: usual_ms(FAR), below=150) >= 50
 
 
 @pytest.mark.slow

@@ -60,7 +60,7 @@ def test_the_line_has_only_the_leaders_that_a_system_has():
 
 
 def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 10
+    deadline = time.monotonic() + 60
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.005)
