@@ -6,7 +6,7 @@ PROTOS := $(wildcard proto/*.proto)
 # Without compiled files every process of a cluster, and every start of pytest, would compile all of Crosswind again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all lint docs proto wheel engine build clean clean-docker \
+.PHONY: help setup nemesis nemesis-docker baseline bench-runs bench-recall bench-raft-store bench-sharded-store bench-checkers bench-first-failure bench-state bench-compose bench-sim bench-shrink bench-failover bench-long-life test test-rest test-systems test-docker test-cpu test-slow test-long test-all coverage lint docs proto wheel engine build clean clean-docker \
 	sim-up sim-down sim-reset sim-ps sim-logs sim-sizes sim-ping
 
 help: ## show this
@@ -67,8 +67,9 @@ bench-failover: setup ## measure failover in the simulator beside the local clus
 bench-long-life: setup ## measure how a node starts after 25 million writes (half an hour)
 	$(BIN)/python -m benchmarks.long_life $(BENCH)
 
+# Some tests wait, so there is one more process than cores.
 test: setup ## run the quick tests: two minutes, no Docker, browser or compiler
-	$(BIN)/pytest
+	$(BIN)/pytest -n $$(($$(getconf _NPROCESSORS_ONLN) + 1))
 
 SLOW := -m "(slow or browser or systems) and not docker and not long"
 
@@ -91,9 +92,17 @@ test-slow: setup
 	$(BIN)/pytest -n 2 $(SLOW) $(addprefix --ignore=,tests/systems $(CPU_TESTS))
 
 test-long: setup
-	$(BIN)/pytest -n 0 -m long
+	$(BIN)/pytest -n 0 -m "long or wheel"
 
 test-all: test test-rest test-long ## run all tests; those that need Docker or a browser are skipped without one
+
+TESTS ?= -m "not docker and not long and not wheel"
+
+coverage: export CROSSWIND_ROOT := $(CURDIR)
+coverage: setup ## measure the quick and slow tests, or TESTS=…, with their child processes, into build/coverage
+	rm -rf build/coverage && mkdir -p build/coverage
+	$(BIN)/coverage run -m pytest $(TESTS); code=$$?; \
+	$(BIN)/coverage combine -q && $(BIN)/coverage report -m | tee build/coverage/report.txt && exit $$code
 
 lint: setup ## ruff, mypy, and a check that each import is declared
 	$(BIN)/ruff check .

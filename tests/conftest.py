@@ -1,5 +1,6 @@
 """What all tests need."""
 
+import gc
 import signal
 from functools import cache
 from pathlib import Path
@@ -17,6 +18,9 @@ from tests.required import lacking
 # Read before the tests are collected: importing the benchmarks sets both to 0.
 COMPILE_AFTER = compiled.PLAIN_NUMBERS, search.PLAIN_CONFIGURATIONS
 WITH_KERNELS = [Path(__file__).with_name(name) for name in ("checkers", "benchmarks")]
+
+# Collection makes many objects that stay. By default, the collector would visit them again and again.
+gc.set_threshold(50_000)
 
 
 @pytest.fixture(scope="session", autouse=True)

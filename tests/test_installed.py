@@ -11,7 +11,7 @@ import pytest
 
 from crosswind.harness.cli import COMMANDS
 
-pytestmark = pytest.mark.long  # beside the extra `dev` they show little, so the other stages leave them out
+pytestmark = pytest.mark.wheel
 
 HISTORY = Path(__file__).with_name("histories") / "register-valid.edn"
 # {a module: the library of an extra that it may import at once}

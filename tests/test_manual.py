@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.long  # the other stages, which run from the source, leave them out
+pytestmark = pytest.mark.wheel
 
 ROOT = Path(__file__).parents[1]
 # {page: the exit codes of its commands}. Whether a short hunt meets its bug depends on the seed.

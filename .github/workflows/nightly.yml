@@ -21,10 +21,7 @@ jobs:
         run: >
           sudo "$CONDA/bin/conda" create -y -p /opt/servers --override-channels -c conda-forge
           etcd minio-server mongodb nats-server postgresql redis-server
-      - name: Fetch Kafka
-        run: sudo -H env "PATH=$PATH" mvn -q -B -f system/servers/kafka.xml
-      - run: sudo env "PATH=$PATH:$CONDA/condabin" bash .ci/run packages setup images
-      - run: sudo env "PATH=/opt/servers/bin:$PATH" bash .ci/run long
+      - run: sudo -H env "PATH=/opt/servers/bin:$PATH:$CONDA/condabin" bash .ci/run long
 
   lowest:
     runs-on: ubuntu-24.04

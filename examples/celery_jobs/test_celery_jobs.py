@@ -30,5 +30,5 @@ def order(app, key):
 
 def test_one_lost_reply_loses_a_job():
     with pytest.raises(AssertionError, match=r"FAIL +lose-reply +worker -> redis: BRPOP -> ok") as found:
-        crosswind.explore(Shop, order, "lose-reply")
+        crosswind.explore(Shop, order, "lose-reply", fail_fast=True)
     print(found.value)

@@ -1,0 +1,66 @@
+"""Runs a share of the tests marked `long`. The commit's hash chooses them, so none stays unseen for long."""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import hashlib
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterable, Sequence
+
+PYTEST = (sys.executable, "-m", "pytest", "-q", "-n0", "-m", "long")
+# An interrupted test may have to remove containers.
+CLEAN_UP_S = 30.0
+
+
+def shuffled(tests: Iterable[str], commit: str) -> list[str]:
+    """Return the tests in the order of this commit."""
+    return sorted(tests, key=lambda test: hashlib.sha256(f"{commit} {test}".encode()).digest())
+
+
+def run(test: str, within_s: float) -> int | None:
+    """Run one test, and return pytest's exit code, or None if the time ended first."""
+    with subprocess.Popen([*PYTEST, "-rfEs", test], stdin=subprocess.DEVNULL, process_group=0) as process:
+        try:
+            return process.wait(within_s)
+        except subprocess.TimeoutExpired:
+            return None
+        finally:
+            for number in (signal.SIGINT, signal.SIGKILL):
+                if process.poll() is None:
+                    os.killpg(process.pid, number)
+                    with contextlib.suppress(subprocess.TimeoutExpired):
+                        process.wait(CLEAN_UP_S)
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("commit")
+    parser.add_argument("--start-s", type=float, default=30, help="start no further test after this time")
+    parser.add_argument("--end-s", type=float, default=120, help="interrupt the last test at this time")
+    options = parser.parse_args(arguments)
+    # A shell's background jobs ignore SIGINT, and the tests would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    listed = subprocess.run([*PYTEST, "--collect-only"], stdout=subprocess.PIPE, text=True, check=False)
+    tests = [line for line in listed.stdout.partition("\n\n")[0].splitlines() if "::" in line]
+    if listed.returncode or not tests:
+        print(f"{listed.stdout}the long tests could not be listed")
+        return 1
+    began_s, has_failed = time.monotonic(), False
+    for number, test in enumerate(shuffled(tests, options.commit), 1):
+        print(f"long test {number} of {len(tests)} for {options.commit}: {test}", flush=True)
+        code = run(test, began_s + options.end_s - time.monotonic())
+        has_failed |= bool(code)
+        if code is None:
+            print(f"NOT JUDGED, since the share's {options.end_s:g} s are over: {test}")
+        if code is None or time.monotonic() - began_s >= options.start_s:
+            break
+    return int(has_failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
