@@ -1,6 +1,7 @@
 """The public names of a source tree, and those of them that today's code lacks.
 
-`python tests/releases/offered.py TREE | xz > RELEASE.names.xz` listed them up to 0.4.0. Later releases pin less: see promised.py.
+`python tests/releases/offered.py TREE | xz > RELEASE.names.xz` listed them up to 0.4.0.
+Later releases pin less: see promised.py.
 """
 
 import ast
