@@ -45,7 +45,8 @@ SUPERVISOR_SOURCES = {
     **dict.fromkeys(("h11", "hpack", "hyperframe", "pamqp"), ("*.py",)),
 }
 # The parsers of MongoDB and Kafka need these, if they are installed.
-_OPTIONAL_SOURCES = {"bson": ("*.py",), "kafka": ("**/*.py", "**/*.json")}
+# MongoDB's uses only `bson`, but asks for pymongo, since an unrelated package has that name too.
+_OPTIONAL_SOURCES = {"bson": ("*.py",), "pymongo": ("_version.py",), "kafka": ("**/*.py", "**/*.json")}
 # As files, the code is compiled once for all supervisors of one side container.
 _CODE = "/crosswind"
 _UNPACK = f"""\

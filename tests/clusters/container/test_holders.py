@@ -108,5 +108,7 @@ for it in pkgutil.iter_modules(exchanges.__path__):
     if it.name != "packing":  # which is for the parsers of local roles
         importlib.import_module(f"{{exchanges.__name__}}.{{it.name}}")
 assert exchanges.kafka._description("ProduceRequest") and exchanges.mongodb._encode({{"a": 1}})
+for parser in exchanges.parser.Parser.__subclasses__():
+    assert all(map(exchanges.watcher._is_installed, parser.requires)), parser
 """
     subprocess.run([sys.executable, "-ISc", program], cwd=tmp_path, check=True)
