@@ -1,0 +1,65 @@
+"""The files, names of findings and lines of trials that `crosswind explore` of a6a770b left to its users."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import tarfile
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from crosswind.harness.cli import main
+from crosswind.reports.exploration.result import Point
+from tests.systems.compose.images import stand_in
+
+
+@pytest.fixture
+def stored(tmp_path):
+    with tarfile.open(Path(__file__).with_name("a6a770b.tar.xz")) as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    return tmp_path
+
+
+def explore_again(project, *arguments, code, **env):
+    """Explore a project, and expect the stored findings, with all their fields."""
+    command = [sys.executable, "-m", "crosswind", "explore", *arguments]
+    done = subprocess.run(
+        command, cwd=project, env=os.environ | env, capture_output=True, text=True, check=False
+    )
+    assert done.returncode == code, done.stdout + done.stderr
+    [file] = {it.resolve() for it in project.glob("reports/explorations/*/exploration.json")}
+    was, now = (json.loads(it.read_text()) for it in (project / "explored/exploration.json", file))
+    names = {it["name"] for it in was["findings"]}
+    assert names == {it["name"] for it in now["findings"]}
+    assert was.keys() <= now.keys() and was["findings"][0].keys() <= now["findings"][0].keys()
+    return names
+
+
+@pytest.mark.parametrize("project", ["shop", "stack"])
+def test_an_exploration_opens(stored, project, capsys):
+    assert main(["report", "--no-browser", str(stored / project / "explored")]) == 0
+    assert capsys.readouterr().out.endswith("explored/report.html\n")
+
+
+@pytest.mark.systems
+def test_known_findings_keep_their_names_and_fail_nothing(stored):
+    cases = ("pay", "note", "book", "join", "visit+visit")
+    flags = ("--faults=lose-request,lose-reply", "--only=SET|POST /charges")
+    names = explore_again(stored / "shop", "app.toml", *cases, *flags, code=0)
+    assert names == {*tomllib.loads((stored / "shop/app.toml").read_text())["known"]}
+
+
+@pytest.mark.long
+@pytest.mark.docker(images=False)
+def test_the_line_of_a_trial_repeats_its_finding_in_a_compose_file(stored):
+    trials = json.loads((stored / "stack/explored/exploration.json").read_text())["trials"]
+    line = next(str(Point(**it["point"])) for it in trials if it["outcome"] == "FAIL")
+    env = {f"{name.upper()}_IMAGE": stand_in(name) for name in ("postgres", "redis", "python")}
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        env |= {"PORT": str(free.getsockname()[1]), "no_proxy": "localhost", "CROSSWIND_TRIAL": line}
+    arguments = ("compose.yml", "POST /orders/book", "--faults=lose-reply", "--", "sh", "e2e.sh")
+    explore_again(stored / "stack", *arguments, code=1, **env)
