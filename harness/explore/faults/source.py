@@ -229,6 +229,8 @@ class FaultSource:
         assert point and self._exchanges
         self._under_way -= 1
         handling = trial.outcome, reaction(made.faulted, self._exchanges.timers)
+        if plan.assumption == _AS_ON_FRESH:
+            trial.notes.append("as the first fault since the start")
         if plan.assumption:
             self._last.learn(plan, trial, differs=self._reactions.get(point, handling) != handling)
             if not trial.is_assumed:

@@ -23,6 +23,7 @@ from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.usage import CLUSTER_BYTES, MOST_PER_CORE, read_machine
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
+from crosswind.harness.scripted import Crashed
 
 MOST_JOBS, MOST_AUTOMATIC = 32, 8
 # How long a process may take to end its cluster. After that it is killed, and the cluster's supervisor cleans up.
@@ -122,7 +123,7 @@ class Jobs:
         return ended
 
     def finish(self) -> None:
-        """Let the idle processes stop their clusters. That may reveal a problem or a call to an unknown server."""
+        """Let the idle processes stop their clusters. That may reveal a call to an unknown server. Raises Crashed."""
         for pipe in self._idle:
             with contextlib.suppress(OSError):
                 pipe.send(None)
@@ -130,6 +131,8 @@ class Jobs:
             with contextlib.suppress(EOFError, OSError):
                 if isinstance(answer := self._idle.pop().recv(), str):
                     self.problems.append(answer)
+                elif isinstance(answer, Crashed):
+                    raise answer
                 else:
                     self._runners[0].cluster.strangers |= answer
 
@@ -152,6 +155,7 @@ class Jobs:
 
 def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoReturn:
     """Run the trials that the search sends to this forked process. Never return into the parent's code."""
+    is_ending = False
     try:
         os.setsid()  # Ctrl-C is for the search, which passes it on once
         signal.set_wakeup_fd(-1)
@@ -163,9 +167,12 @@ def _serve(runners: Sequence[TrialRunner], pipe: Connection, parent: int) -> NoR
                 runner = runners[plan.runner]
                 runner.knowledge = knowledge
                 pipe.send((attempt(runner, plan), runner.cluster.strangers))
+            is_ending = True
         pipe.send(runners[0].cluster.strangers)
     except BaseException as error:
-        pipe.send(str(error).partition("\n")[0] or type(error).__name__)
+        # No trial is left that the search could repeat, so a late crash must fail it as it does with one job.
+        is_late_crash = is_ending and isinstance(error, Crashed)
+        pipe.send(error if is_late_crash else str(error).partition("\n")[0] or type(error).__name__)
     finally:
         with contextlib.suppress(BaseException):
             sys.stdout.flush()

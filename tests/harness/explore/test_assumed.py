@@ -17,6 +17,7 @@ import crosswind
 from crosswind.harness.explore.running.attempt import Plan
 from crosswind.harness.explore.search import stopping
 from crosswind.harness.explore.search.assumed import LastRound
+from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
 from crosswind.reports.exploration import text
@@ -67,6 +68,15 @@ def test_a_refuted_kind_gets_more_time_and_its_rest_is_a_gap(monkeypatch):
     assert tried["GET"] > 20 and tried["BEGIN"] < 4
     assert result.account.count(ASSUMED).missed == 40 - tried["GET"]
     assert "but lose-reply api -> db: GET #41 did not" in result.gaps[0]
+
+
+def test_a_crash_that_a_job_sees_at_its_end_is_raised():
+    class Runner:
+        def close(self):
+            raise crosswind.Crashed("worker exited")
+
+    with pytest.raises(crosswind.Crashed, match="worker exited"), Jobs([Runner()]).running(2, []):
+        pass
 
 
 def connect(app, direct=False):

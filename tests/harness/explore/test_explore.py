@@ -246,7 +246,9 @@ def test_equal_polls_are_tried_once_and_other_reads_each_time():
             text.scripted_test(result, result.failures[0]) + "\ntest_lose_reply()",
             globals() | {"scenario": waits},
         )
-    assert result.account.count("faults").equivalent >= 11 and "repeats a poll" in text.summary(result)
+    assert result.account.count("faults").equivalent >= 11 and "assumed repeats were tried" in text.summary(
+        result
+    )
 
 
 @real
