@@ -37,14 +37,14 @@ def test_the_interpreter_knows_a_lost_update(read, totals):
 
 # Quick programs of several families.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [2, 12, 18, 19, 25, 28, 31, 35, 36, 41])
+@pytest.mark.parametrize("seed", [1, 16, 33, 56, 86, 91, 93, 94, 99, 120])
 def test_a_generated_program(servers, seed):
     comparison = compare_seed(seed, servers)
     assert not comparison.problems, str(comparison)
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [2, 18, 19, 31, 35, 36])
+@pytest.mark.parametrize("seed", [1, 33, 91, 99, 117, 120])
 def test_a_generated_program_with_three_jobs(servers, seed):
     comparison = compare_seed(seed, servers, jobs=3)
     assert not comparison.problems, str(comparison)
