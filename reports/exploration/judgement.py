@@ -13,11 +13,12 @@ from crosswind.checkers.words import count
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
-from crosswind.reports.exploration.coverage import extent
+from crosswind.reports.exploration.coverage import extent, last_round
 from crosswind.reports.exploration.finding import Finding
 from crosswind.reports.exploration.finding_text import entry_lines
-from crosswind.reports.exploration.order import AT_ONCE, SLOW, TO_ITS_END
+from crosswind.reports.exploration.order import AT_ONCE, QUEUED, SLOW, SLOW_PUSH, STARTS, TO_ITS_END
 from crosswind.reports.exploration.result import (
+    ASSUMED,
     ASSUMPTIONS,
     BLIND_SPOTS,
     FAULTS,
@@ -33,6 +34,7 @@ from crosswind.reports.words import OUTCOME, visible
 RECORDINGS = "recordings"
 # The arguments that the reasons for gaps name, and their flags.
 _FLAGS = {
+    'assumed="all"': "--assumed all",
     r"time_limit_s=(\S+)": r"--time-limit \1s",
     r"budget_s=(\S+)": r"--budget \1s",
     r"fail_fast, or pytest's -x": "-x, or --fail-fast",
@@ -40,6 +42,7 @@ _FLAGS = {
 _ORDERS = (
     f"In an order, A:2 B:1 means two steps of the first action, then one of the second. After a number, {SLOW} means"
     f" that the last reply is slow, {TO_ITS_END} that polling goes on, and {AT_ONCE} that the next step comes at once."
+    f" {STARTS} only starts an action, and {SLOW_PUSH} or {QUEUED} delays a pushed message or a job."
 )
 
 
@@ -294,11 +297,15 @@ def merged(result: Judgement) -> list[str]:
     """Return sentences that say how many cases were skipped as unnecessary, and why."""
     sizes: dict[tuple[str, str], int] = {}
     for it in result.account:
-        if it.effect is Effect.NONE and it.tried < it.size and it.unit not in (ASSUMPTIONS, BLIND_SPOTS):
+        if (
+            it.effect is Effect.NONE
+            and it.tried < it.size
+            and it.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS)
+        ):
             sizes[it.unit, it.reason] = sizes.get((it.unit, it.reason), 0) + it.size - it.tried
     own = {key: size for key, size in sizes.items() if key[0] not in (FAULTS, PAIRS, ORDERS)}
     lines = [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in own.items()]
-    if rest := sum(sizes.values()) - sum(own.values()):
+    if (rest := sum(sizes.values()) - sum(own.values()) - result.account.count(ASSUMED).tried) > 0:
         lines.append(
             f"not tried: {count(rest, 'more trial')}, assumed to repeat others or not to apply; the report says why"
         )
@@ -328,7 +335,7 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
         "In the baseline, but not met by this search; delete what is mended": result.unmet,
         "Not confirmed": [f"{it.case}: {text.line(it)}" for it in result.having(Outcome.FLAKY)],
         "Not judged": [case_line(it) for it in result.cases if it.problem],
-        "Notes": [*result.warnings, *result.notes, *merged(result)],
+        "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
         "Not covered": [*map(_with_flags, result.gaps)] if names_flags else result.gaps,
     }

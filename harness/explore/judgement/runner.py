@@ -93,6 +93,8 @@ class CaseRunner:
         until_s, count = time.monotonic() + _REPEATING_S, 0
         while (count := count + 1) <= _REPEATS:
             trial = self._judged(point, lambda it: self._under_fault(point, it))
+            if point.later and trial.outcome is Outcome.NOT_HIT:  # only some runs have its exchange
+                continue
             if not self._is_repeating or trial.outcome is not Outcome.OK or time.monotonic() > until_s:
                 break
         if trial.finding and trial.finding.rule is Rule.ALIVE and count > 1:

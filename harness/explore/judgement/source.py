@@ -145,7 +145,7 @@ class CaseSource:
         assert self._source
         self._source.learn(plan, made)
         trial, rig, whole = made.trial, self._shared.rig, self._shared.result
-        if trial.outcome is Outcome.WAITED:
+        if trial.outcome is Outcome.WAITED or trial.is_assumed:
             return
         trial.case = self.case.title
         if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):

@@ -44,6 +44,8 @@ class Pollers:
         self._heard_s: dict[str, float] = {}
         self._asked_s = self._calm_s = self._busy_s = 0.0
         self._has_looked = False
+        # The roles that were awaited in vain. Their statements count as polls only when they repeat between requests.
+        self._doubted: set[str] = set()
 
     def see(self, it: Seen, role: str, at_s: float, *, is_idle: bool) -> None:
         if it.fault in ("crash", "restart"):
@@ -63,7 +65,8 @@ class Pollers:
         elif is_unprompted and it.harmless:
             words = frozenset(re.findall(r"\w+", f"{label} {it.statement}".lower()))
             is_sql = it.protocol in ("postgres", "mysql")
-            self._polls[role][it.statement or label] = _Poll(label, words if is_sql else None, at_s, at_s)
+            poll = _Poll(label, words if is_sql else None, at_s, at_s, is_overdue=role in self._doubted)
+            self._polls[role][it.statement or label] = poll
 
     def note_restart(self) -> None:
         self._calm_s = time.monotonic() + _AFTER_RESTART_S
@@ -74,23 +77,27 @@ class Pollers:
         self._has_looked |= now_s > self._asked_s + _FIRST_LOOK_S
         if not (tables and self._has_looked):
             return bool(tables)
-        for polls in self._fitting(tables):
-            if not any(it.is_pending or it.last_s > since_s for it in polls):
-                for it in polls:
-                    it.is_overdue = now_s > it.last_s + SLOWEST_S
-                    self._busy_s = self._busy_s if it.is_overdue else now_s + _JOB_S
+        for role, polls in self._fitting(tables):
+            if not polls or any(it.is_pending or it.last_s > since_s for it in polls):
+                continue
+            if any(now_s < it.last_s + SLOWEST_S for it in polls):
+                self._busy_s = now_s + _JOB_S
+                continue
+            if role not in self._workers:
+                self._doubted.add(role)
+            for it in self._polls[role].values():
+                it.is_overdue |= now_s > it.last_s + SLOWEST_S
         return now_s < self._busy_s
 
     def have_looked(self, tables: Collection[str], since_s: float) -> bool:
-        return any(it.last_s > since_s for polls in self._fitting(tables) for it in polls)
+        return any(it.last_s > since_s for _, polls in self._fitting(tables) for it in polls)
 
-    def _fitting(self, tables: Collection[str]) -> Iterator[list[_Poll]]:
+    def _fitting(self, tables: Collection[str]) -> Iterator[tuple[str, list[_Poll]]]:
         """Yield the polls of each role that may read these tables. A script or a function hides what it reads."""
         for role, polls in self._polls.items():
             alive = [it for it in polls.values() if not it.is_overdue]
-            yield [it for it in alive if it.names(tables)] or [
-                it for it in alive if it.words is None or role in self._workers
-            ]
+            hidden = [it for it in alive if it.words is None or role in self._workers]
+            yield role, [it for it in alive if it.names(tables)] or hidden
 
     def of(self, tables: Collection[str], since_s: float | None = None) -> set[str]:
         """Return the polls that name one of these tables: those that recur, or those that came after `since_s`."""
