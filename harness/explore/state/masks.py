@@ -79,6 +79,8 @@ class Masks:
     def __init__(self) -> None:
         self._levels: dict[tuple[str, str, str], int] = {}
         self._numbered: set[str] = set()  # tables with JSON whose names are ids
+        # {(table, the path of a JSON object that has random names): its other names}
+        self._keyed: dict[tuple[str, str], set[str]] = {}
         self._chosen: set[str] = set()  # times that are compared exactly
         # For each column of times: whether its updates are computed from stored times, and not from the clock.
         self._is_computed: dict[tuple[str, str], bool] = {}
@@ -103,6 +105,7 @@ class Masks:
                 if len({*map(len, alike)}) == 1:
                     self._numbered.add(table)
                     self._views.clear()
+        self._learn_names(states)
         for level in (_TIMES, _NUMBERS, _TOKENS):
             views = [*map(self.view, states)]
             if all(it.items() == views[0].items() for it in views):
@@ -123,6 +126,26 @@ class Masks:
                 if varies and self._levels.get(place, _TIMES) == level:
                     self._levels[place] = level + 1
                     self._views.clear()
+
+    def _learn_names(self, states: Sequence[State]) -> None:
+        """Learn the JSON objects in which each run has equally many names that no other run has, such as short ids."""
+        objects: dict[tuple[str, str], list[set[str]]] = defaultdict(lambda: [set() for _ in states])
+        for run, view in enumerate(map(self.view, states)):
+            for table, parts in {(it.table, tuple(path.split("."))) for it in view for path, _ in it.values}:
+                for depth in range(1, len(parts)):
+                    objects[table, ".".join(parts[:depth])][run].add(parts[depth])
+        for place, runs in objects.items():
+            steady = set.intersection(*runs)
+            others = [name for it in runs for name in it - steady]
+            if others and len({*others}) == len(others) and len({*map(len, runs)}) == 1:
+                self._keyed[place] = steady
+                self._views.clear()
+
+    def _without_names(self, table: str, path: str) -> str:
+        masked, *names = path.split(".")
+        for name in names:
+            masked += f".{name}" if name in self._keyed.get((table, masked), (name,)) else ".*"
+        return masked
 
     def _learn_times(self, states: Sequence[State]) -> None:
         """Learn which times are compared exactly, and which are renewed only now and then."""
@@ -151,11 +174,17 @@ class Masks:
 
     def listed(self) -> list[str]:
         """Return the columns and paths that are masked."""
-        return sorted({".".join(it) for it in (*(it[::2] for it in self._levels), *self._unsteady)})
+        names = [(*it, "*") for it in self._keyed]
+        return sorted({".".join(it) for it in (*(it[::2] for it in self._levels), *self._unsteady, *names)})
 
     def extent(self) -> int:
         """Return a number that grows whenever more is masked."""
-        return sum(self._levels.values()) + len(self._unsteady) - sum(self._is_computed.values())
+        return (
+            sum(self._levels.values())
+            + len(self._unsteady)
+            + len(self._keyed)
+            - sum(self._is_computed.values())
+        )
 
     def fact(self, change: Change) -> Fact | None:
         """Return a change with its masks, or None if they hide all of it."""
@@ -191,6 +220,7 @@ class Masks:
         for whole, leaf in values.items():
             path = without_tokens(whole)
             path = _NUMBER.sub("#", path) if table in self._numbered else path
+            path = self._without_names(table, path) if self._keyed else path
             masked.append((path, leaf and self._text(leaf, self._levels.get((table, key, path), _TIMES))))
         return tuple(sorted(masked, key=repr))
 

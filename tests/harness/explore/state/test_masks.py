@@ -120,3 +120,15 @@ def test_long_values_are_shown_where_they_differ():
     )
     found, expected = differences(got, wanted)[0].rows()
     assert found.endswith("tea, jam") and expected.endswith("tea, oil")
+
+
+def test_short_random_names_in_json_are_masked_but_not_their_values_or_their_number():
+    def user(*ids, may="write"):
+        return (new("users", rights=json.dumps({"guests": "read", **{it: {"may": may} for it in ids}})),)
+
+    masks = Masks()
+    masks.learn([user("FrGNvNfwpM"), user("qTzLbWxkAe")])
+    usual = masks.view(user("hYcRmPdsVu"))
+    assert usual == masks.view(user("FrGNvNfwpM")) and masks.listed() == ["users.rights.*"]
+    for wrong in (user(), user("hYcRmPdsVu", may="read"), user("hYcRmPdsVu", "KoJnEiXgaB")):
+        assert differences(masks.view(wrong), usual)
