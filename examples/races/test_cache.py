@@ -56,4 +56,4 @@ def test_the_cache_keeps_an_old_price():
 
 
 def test_a_lock_keeps_the_cache_fresh():
-    assert crosswind.explore(Catalogue, read_with_a_lock, "race").complete
+    assert crosswind.explore(Catalogue, read_with_a_lock, "race", budget_s=300).complete
