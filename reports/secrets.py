@@ -32,8 +32,8 @@ _PATTERNS = [
     re.compile(pattern, re.IGNORECASE)
     for pattern in (
         # A private key: whole, without its end, or without its beginning.
-        rf"-----BEGIN {_KEY}((?:(?!-----)[\s\S]){{0,20000}}+(?=-----END)|[^-\n]*(?:\n{_KEY_LINE})*)",
-        rf"(?m)^((?:[ \t]*+[\w+/=]++\r?\n){{1,200}}+)[ \t]*-----END {_KEY}",
+        rf"-----BEGIN {_KEY}((?>(?!-----)[\s\S]){{0,20000}}+(?=-----END)|[^-\n]*(?:\n{_KEY_LINE})*)",
+        rf"(?m)^((?>[ \t]*+[\w+/=]++\r?\n){{1,200}}+)[ \t]*-----END {_KEY}",
         # A block of YAML.
         rf"{_NAME}: *[|>][-+]? *\r?\n((?P<indent>[ \t]++)[^\n]*(?:\n(?P=indent)[^\n]*)*)",
         r"://[^\s:/@]{0,200}:([^\s/]{1,500})@",
@@ -49,7 +49,8 @@ _PATTERNS = [
     )
 ]
 # An element of XML with its text, which may be cut off. Then an element that an attribute names.
-_XML_TEXT = r"((?:<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<])++)(?=<\\?/|\Z)"
+# In Python 3.11.2, a possessive repeat keeps a part of its failed last round unless its group is atomic.
+_XML_TEXT = r"((?><!\[CDATA\[.*?(?:\]\]>|\Z)|[^<])++)(?=<\\?/|\Z)"
 _ELEMENTS = [
     re.compile(pattern, re.DOTALL)
     for pattern in (

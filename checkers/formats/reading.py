@@ -37,10 +37,10 @@ WRITER_WITHIN_S = 5.0
 # A file with a longer line is read as a whole.
 _LINE_BYTES = 1 << 23
 _GZIP = b"\x1f\x8b"
-_BEFORE_ANYTHING = re.compile(r"(?:\s++|,|;[^\n]*+)*+")
-_TOP = re.compile(r"(?:(?:# |//|```)[^\n]*+\n)++")
+_BEFORE_ANYTHING = re.compile(r"(?>\s++|,|;[^\n]*+)*+")
+_TOP = re.compile(r"(?>(?:# |//|```)[^\n]*+\n)++")
 _EDN = re.compile(r"[{\[(]|#[A-Za-z_:{]")
-_JSON_OBJECT = re.compile(r'\s*(?:\[\s*)?\{\s*"(?:[^"\\]|\\.)*+"\s*:')
+_JSON_OBJECT = re.compile(r'\s*(?:\[\s*)?\{\s*"(?>[^"\\]|\\.)*+"\s*:')
 
 
 @dataclass(frozen=True, slots=True)

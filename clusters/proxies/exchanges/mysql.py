@@ -56,7 +56,7 @@ _SETS_AUTOCOMMIT = re.compile(
     rb"(?i)(\bSET\s|,)\s*((SESSION|LOCAL)\s+|@@((SESSION|LOCAL)\.)?)?AUTOCOMMIT\s*:?=\s*'?(1|ON|TRUE)\b"
 )
 # MariaDB's settings for one statement. Drivers put a timeout there.
-_SETTINGS = re.compile(rb"(?is)\A\s*SET\s+STATEMENT\s(?:'(?:\\.|[^'\\])*+'|[^'\"`#/;-])*?\bFOR\b")
+_SETTINGS = re.compile(rb"(?is)\A\s*SET\s+STATEMENT\s(?:'(?>\\.|[^'\\])*+'|[^'\"`#/;-])*?\bFOR\b")
 # Work that starts like a routine statement: a block, a sequence's next number, a function's result for a variable.
 _DISGUISED = re.compile(
     rb"(?i)\bBEGIN\s+NOT\s+ATOMIC\b|\bNEXT\s+VALUE\s+FOR\b|\bSET\s+(STATEMENT\b|@\w+\s*:?=[\s(]*+[\w.`]++\s*\()"

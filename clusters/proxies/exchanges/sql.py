@@ -30,8 +30,8 @@ _DOES_NOT_WAIT = re.compile(r" (SKIP LOCKED|NOWAIT)\b")
 Dialect = re.Pattern[str]
 POSTGRES = re.compile(
     r"""--[^\n]* | (?P<comment>/\*)
-    | [eE]'(?:[^'\\]|\\.?|'')*+(?:'|\Z) | '[^']*+(?:'|\Z) | (?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?:(?P=tag)|\Z)
-    | \d\w* | (?P<token>(?:"[^"]*+"|\w+)(?:\.(?:"[^"]*+"|\w+))*+ | [();])""",
+    | [eE]'(?>[^'\\]|\\.?|'')*+(?:'|\Z) | '[^']*+(?:'|\Z) | (?P<tag>\$(?:[^\W\d]\w*)?\$).*?(?:(?P=tag)|\Z)
+    | \d\w* | (?P<token>(?:"[^"]*+"|\w+)(?>\.(?:"[^"]*+"|\w+))*+ | [();])""",
     re.VERBOSE | re.DOTALL,
 )
 
@@ -39,9 +39,9 @@ POSTGRES = re.compile(
 def _mysql(escape: str) -> Dialect:
     """Return the token pattern for MySQL, where double quotes usually enclose a literal and comments do not nest."""
     return re.compile(
-        rf"""(?:\#|--(?=\s))[^\n]* | /\*.*?(?:\*/|\Z) | '(?:{escape}[^'])*+(?:'|\Z)
-        | (?P<quoted>"(?:{escape}[^"])*+(?:"|\Z))
-        | \d\w* | (?P<token>(?:`[^`]*+`|\w+)(?:\.(?:`[^`]*+`|\w+))*+ | [();])""",
+        rf"""(?:\#|--(?=\s))[^\n]* | /\*.*?(?:\*/|\Z) | '(?>{escape}[^'])*+(?:'|\Z)
+        | (?P<quoted>"(?>{escape}[^"])*+(?:"|\Z))
+        | \d\w* | (?P<token>(?:`[^`]*+`|\w+)(?>\.(?:`[^`]*+`|\w+))*+ | [();])""",
         re.VERBOSE | re.DOTALL,
     )
 

@@ -24,9 +24,9 @@ _ERRORS = {
     for code in codes
 }
 _SPLIT_VALUE = re.compile(r"\?(?:\.?\?)+")
-_LIST = re.compile(r"\b(IN ?\()(?:\?|\$\d+)(?:, ?(?:\?|\$\d+))*+\)", re.IGNORECASE)
+_LIST = re.compile(r"\b(IN ?\()(?:\?|\$\d+)(?>, ?(?:\?|\$\d+))*+\)", re.IGNORECASE)
 _MORE_ROWS = re.compile(r"(\([^()]*+\))(?:, ?\1)+")
-_COLUMNS = re.compile(r"^(SELECT (?:DISTINCT )?)(?:(?! FROM )[^()]){60,}+(?= FROM )", re.IGNORECASE)
+_COLUMNS = re.compile(r"^(SELECT (?:DISTINCT )?)(?>(?! FROM )[^()]){60,}+(?= FROM )", re.IGNORECASE)
 
 
 @lru_cache(maxsize=512)

@@ -149,7 +149,7 @@ _T = TypeVar("_T")
 _LOCKED = ("55P03", "40P01")
 _DEADLOCK, _MISSING = "40P01", ("42P01", "42703", "3F000")  # a table, a column or a schema
 _SCHEMA = re.compile(r'(?:"[^"]*")+|[^.]+')
-_FIELD = re.compile(r'[(,](?:"((?:[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
+_FIELD = re.compile(r'[(,](?:"((?>[^"\\]|""|\\.)*+)"|([^,)]*))', re.DOTALL)
 
 
 @dataclass(frozen=True)

@@ -46,7 +46,13 @@ class Rig:
         )
         subject = SimpleNamespace(clients=lambda _: clients)
         plan = SimpleNamespace(
-            seed=1, rate=rate, least_rate=rate, concurrency=concurrency, subject=subject, workloads=("one",)
+            seed=1,
+            rate=rate,
+            least_rate=rate,
+            concurrency=concurrency,
+            subject=subject,
+            workloads=("one",),
+            rushing="",
         )
         self.recorder = Recorder()
         self.load = Load(plan, workload or WORKLOADS["unique-ids"](), None, self.recorder)
