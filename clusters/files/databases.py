@@ -5,13 +5,14 @@ from __future__ import annotations
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 HEADER, JOURNALS = b"SQLite format 3\0", ("-wal", "-shm", "-journal")
 _PATIENCE_S = 2.0
+_Rows = list[tuple[dict[str, Any], int]]
 
 
 def _open(path: Path) -> closing[sqlite3.Connection]:
@@ -49,8 +50,8 @@ def _attach(link: sqlite3.Connection, name: str, image: bytes) -> None:
         link.deserialize(image[:18] + b"\1\1" + image[20:], name=name)
 
 
-def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], list[tuple[dict[str, Any], int]]]]:
-    """Yield each table that differs, with its key and the rows that it has gained or lost. Raises sqlite3.Error."""
+def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows, tuple[int, int] | None]]:
+    """Yield each table that differs, its key, its gained or lost rows, and its `_next_key`. Raises sqlite3.Error."""
     with closing(sqlite3.connect(":memory:")) as link:
         link.text_factory = lambda text: text.decode(errors="backslashreplace")
         tables: dict[str, dict[str, list[tuple[str, int]]]] = {}
@@ -78,7 +79,28 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], list[t
                     values = (f"\\x{it.hex()}" if isinstance(it, bytes) else it for it in row)
                     rows[tuple(zip(names, values, strict=False))] += 1 if side == "new" else -1
             if changed := [(dict(row), count) for row, count in rows.items() if count]:
-                yield name, key, changed
+                has_rowid = "new" in sides and len(key) == 1 and _is_own_rowid(link, name, key[0])
+                yield name, key, changed, _next_key(link, name, key[0], changed) if has_rowid else None
+
+
+def _is_own_rowid(link: sqlite3.Connection, table: str, key: str) -> bool:
+    """Tell whether a primary key is the rowid, which needs no index, and refers to no other table."""
+    return not link.execute(
+        "SELECT 1 FROM pragma_index_list(:table, 'new') WHERE origin = 'pk' UNION"
+        " SELECT 1 FROM pragma_foreign_key_list(:table, 'new') WHERE [from] = :key",
+        {"table": table, "key": key},
+    ).fetchall()
+
+
+def _next_key(link: sqlite3.Connection, table: str, key: str, changed: _Rows) -> tuple[int, int]:
+    """Return the least and the greatest key that SQLite may have drawn for the first new row."""
+    gained = {row[key] for row, count in changed if count > 0}
+    with closing(link.execute(f"SELECT _rowid_ FROM new.{_quoted(table)} ORDER BY 1 DESC")) as keys:
+        untouched = next((it for (it,) in keys if it not in gained), 0)
+    used = [row.get(key) for row, count in changed if count < 0]
+    with suppress(sqlite3.OperationalError):  # no table has AUTOINCREMENT
+        used += link.execute("SELECT max(seq) FROM new.sqlite_sequence WHERE name = ?", [table]).fetchone()
+    return untouched + 1, max(it for it in (untouched, *used) if isinstance(it, int)) + 1
 
 
 def _quoted(name: str) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import re
 import time
 from collections.abc import Callable, Sequence
 
@@ -27,19 +28,24 @@ class FileNoise:
         self._has_rested = self._has_restarted = False
 
     def at_rest(self) -> bool:
-        """Mute the files that change by themselves, and those that get a line for a request that is refused."""
+        """Mute what changes by itself, the lines that a refused request adds, and access logs as a whole."""
         if self._has_rested:
             return False
         self._has_rested = True
-        timed = self._mute(self._twice(lambda: time.sleep(_IDLE_S)), "they change without any request")
+        timed = self._mute_parts(self._twice(lambda: time.sleep(_IDLE_S)), "they change without any request")
         statuses: list[int] = []
         logs = [it for it in self._twice(lambda: self._ask_for_nothing(statuses)) if "line" in (it.new or {})]
         # A service that accepts any path may have done its work.
-        is_refused = all(it >= 300 for it in statuses)
-        return self._mute(logs if is_refused else [], "they grow even with a request for nothing") or timed
+        if any(it < 300 for it in statuses):
+            return timed
+        # An access log tells the method or the status. Any other file may be a journal that also holds work.
+        access = re.compile(rf"(?<![\w.])(?<!\d,)(?:{'|'.join(['GET', *map(str, statuses)])})\b")
+        reason = "they grow even with a request for nothing"
+        self._mute([it for it in logs if it.new and access.search(it.new["line"])], reason)
+        return self._mute_parts(logs, reason) or timed
 
     def at_start(self, restart: Callable[[], None]) -> bool:
-        """Mute the logs and pid files that each start writes. A start that rewrites data may also lose some."""
+        """Mute the lines and pid files that each start writes. A start that rewrites data may also lose some."""
         # A restart forgets what a recording has left in memory, so this waits until a fault has made one.
         if self._has_restarted or max(self._app._session.cluster.starts.values()) == 1:
             return False
@@ -49,12 +55,19 @@ class FileNoise:
             for it in self._twice(restart)
             if it.new and ("line" in it.new or 0 < len(it.new.get("text", "")) <= _MOST_OF_A_PID)
         ]
-        return self._mute(changes, "they change at each start")
+        return self._mute_parts(changes, "they change at each start")
 
     def in_runs(self, states: Sequence[State]) -> bool:
         """Mute the files that only some of these equal runs write, beside work that all of them do."""
         usual = set.intersection(*({it.table for it in state} for state in states))
         rare = [it for state in states for it in of_files(state) if usual and it.table not in usual]
+        tables = {it.table for it in rare}
+        if self._stores.files and all(any(it.table in tables for it in state) for state in states):
+            reason = (
+                "equal requests write now one and now another; configure one place, or name them in `ignore`"
+            )
+            self._stores.files.give_up(tables, reason)
+            return True
         return self._mute(rare, "only some runs of a request change them")
 
     def _twice(self, step: Callable[[], None]) -> list[Change]:
@@ -75,6 +88,11 @@ class FileNoise:
                 link.request("GET", "/crosswind-asks-for-nothing")
                 statuses.append(link.getresponse().status)
         time.sleep(_LOGGED_S)
+
+    def _mute_parts(self, changes: list[Change], reason: str) -> bool:
+        if self._stores.files:
+            self._stores.files.mute_parts(changes, reason)
+        return bool(changes)
 
     def _mute(self, changes: list[Change], reason: str) -> bool:
         if self._stores.files:

@@ -2,18 +2,26 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import re
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import PurePosixPath
 
-from crosswind.harness.explore.state.masks import leaves
+from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens, written
 from crosswind.harness.explore.state.tracker import Change, Row, paired
 
 _MOST_LINES, _MOST_CHARACTERS = 200, 2**20
 # A folder whose name is a date, an id or a part of a hash.
 _NUMBERED = re.compile(r"(?<=/)(?:[^/]{1,2}|[\da-fA-F-]+|[^/]*\d[^/]*\d[^/]*)(?:/.*)?$")
+# A path or a word with a digit, and the spaces that align it.
+_VARYING = re.compile(r" {0,16}(?:/[\w/.-]*|\b(?=\w*\d)\w+(?:\.\d+)?)")
+
+# A kind of lines in a text, or of values in JSON: ("line", its shape) or ("value", the shape of its path).
+Part = tuple[str, str]
 
 
 def table_of(name: str, old_folder: str, *, is_old: bool) -> tuple[str, str]:
@@ -56,10 +64,63 @@ def _short(row: Row) -> Row:
     return {name: row[name] for name in (("text",) if is_shown else ("bytes", "content"))}
 
 
-def of_table(table: str, key: Sequence[str], rows: Sequence[tuple[Row, int]]) -> Iterator[Change]:
-    """Yield the changes of an SQLite table."""
-    has_key = all(column in row for row, _ in rows for column in key)
-    for it in paired(table, key if has_key else (), rows, "sqlite"):
-        # A reset turns the next rowid back, so no run would show that it depends on the order of the inserts.
-        is_drawn = it.new and not it.old and len(key) == 1 < len(it.new) and type(it.new.get(key[0])) is int
-        yield replace(it, new={**it.new, key[0]: "#"}) if it.new and is_drawn else it
+def parts_of(change: Change) -> set[Part]:
+    """Return the parts of a file that have changed, or none if it cannot be divided."""
+    if "line" in (row := change.new or change.old or {}):
+        # A log in prose also tells of retries and new connections, which are no work.
+        return {("line", _shape(row["line"]))} if _is_record(row["line"]) else set()
+    old, new = ((it or {}).get("text", "") for it in (change.old, change.new))
+    if any(leaves(old)) and any(leaves(new)):
+        return {("value", _shape(it.removeprefix("text."))) for it in written(change)[1]}
+    before, after = {*old.splitlines()}, {*new.splitlines()}
+    return {("line", _shape(it)) for it in before ^ after} if before & after else set()
+
+
+def _is_record(line: str) -> bool:
+    """Tell whether a line is JSON or delimited, with at most a word or a time in each field."""
+    fields = [it or "" for _, it in leaves(line)] or re.split(r"[,;|\t]", line)
+    return len(fields) > 1 and not any(" " in TIME.sub("#", it).strip() for it in fields)
+
+
+def without(content: Row | None, parts: Collection[Part]) -> Row | None:
+    """Return a file's content without these parts, or None if nothing is left."""
+    if not (parts and content and (text := content["text"]) is not None):
+        return content
+    if any(kind == "value" for kind, _ in parts) and (values := dict(leaves(text))):
+        kept = {path: it for path, it in values.items() if ("value", _shape(path)) not in parts}
+        text = json.dumps(kept, sort_keys=True) if kept else ""
+    else:
+        text = "".join(f"{it}\n" for it in text.splitlines() if ("line", _shape(it)) not in parts)
+    digest = hashlib.sha256(text.encode()).hexdigest()[:12]
+    return {"text": text, "bytes": len(text), "content": digest} if text else None
+
+
+@lru_cache(2**16)
+def _shape(text: str) -> str:
+    return _VARYING.sub("#", without_tokens(text))
+
+
+class Tables:
+    """Turns the rows of SQLite tables into changes, and masks the keys that SQLite has drawn.
+
+    A reset turns the next rowid back, so no run would show that it depends on the order of the inserts.
+    The first inserts into a table show who chooses its keys, since a later retry may leave holes.
+    """
+
+    def __init__(self) -> None:
+        self._is_drawn: dict[str, bool] = {}
+
+    def changes(
+        self, table: str, key: Sequence[str], rows: Sequence[tuple[Row, int]], next_key: Sequence[int] | None
+    ) -> Iterator[Change]:
+        """Yield a table's changes. next_key: the least and the greatest key that SQLite may have drawn first"""
+        has_key = all(column in row for row, _ in rows for column in key)
+        changes = [*paired(table, key if has_key else (), rows, "sqlite")]
+        drawn = set()
+        if next_key and (keys := [it.new[key[0]] for it in changes if it.new and not it.old]):
+            least, greatest = next_key
+            if self._is_drawn.setdefault(table, least <= min(keys) <= greatest):
+                drawn = {it for it in keys if it >= least}
+        for it in changes:
+            is_masked = drawn and it.new and len(it.new) > 1 and it.new[key[0]] in drawn
+            yield replace(it, new={**it.new, key[0]: "#"}) if it.new and is_masked else it

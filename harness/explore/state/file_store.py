@@ -35,6 +35,9 @@ class Files:
         self._places, self._remarks, self._restart, self._ignore = places, remarks, restart, ignore
         self._originals: dict[_File, Version | None] = {}
         self._muted: set[tuple[str, str]] = set()
+        self._muted_tables: set[str] = set()
+        self._muted_parts: dict[tuple[str, str], set[file_rows.Part]] = {}
+        self._tables = file_rows.Tables()
         self._row_of, self._changes_of = cache(self._find_row), lru_cache(4096)(self._compare)
         self.has_open_files = False
         self._keeper = subprocess.Popen(
@@ -77,7 +80,17 @@ class Files:
                 self._remarks.gap(f"`{self._name(tree, path)}` is neither read nor reset: {why}")
         self._originals |= {(tree, path): old and Version(*old) for tree, path, old, _ in changed}
         now = {(tree, path): new and Version(*new) for tree, path, _, new in changed}
-        return {file: it for file, it in now.items() if not self._is_left_alone(file)}
+        return {
+            file: it
+            for file, it in now.items()
+            if not (self._is_left_alone(file) or self._is_noise(file, it))
+        }
+
+    def _is_noise(self, file: _File, now: Version | None) -> bool:
+        """Tell whether a file has changed only in its muted parts, and so needs no reset."""
+        return self._row_of(file) in self._muted_parts and not self._changes_of(
+            file, self._originals[file], now
+        )
 
     def delta(self) -> Delta:
         return {
@@ -138,18 +151,37 @@ class Files:
     def mute(self, changes: Collection[Change], reason: str) -> None:
         """Neither judge nor reset the files of these changes from now on."""
         self._muted |= {(it.table, it.key) for it in changes}
+        self._list(changes, f"neither judged nor reset, since {reason}")
+
+    def mute_parts(self, changes: Collection[Change], reason: str) -> None:
+        """Mute only such lines and values, since the rest of their files may be the work of requests."""
+        self.mute([it for it in changes if not file_rows.parts_of(it)], reason)
+        divided = [it for it in changes if not self.is_muted(it)]
+        for it in divided:
+            self._muted_parts.setdefault((it.table, it.key), set()).update(file_rows.parts_of(it))
+        self._changes_of.cache_clear()
+        self._list(divided, f"some lines or values are not judged, since {reason}")
+
+    def give_up(self, tables: Collection[str], reason: str) -> None:
+        """Mute all files of these tables although they hold work, which is a gap."""
+        self._muted_tables.update(tables)
+        self._remarks.gap(f"{', '.join(f'`{it}`' for it in sorted(tables))} are not judged, since {reason}")
+
+    def _list(self, changes: Collection[Change], heading: str) -> None:
         names = sorted(
             {f"`{it.table.rpartition('*')[0] + it.key if it.key else it.table}`" for it in changes}
         )
         if names:
             more = f" and {len(names) - 5:,} more" if names[5:] else ""
-            self._remarks.note(f"neither judged nor reset, since {reason}: {', '.join(names[:5])}{more}")
+            self._remarks.note(f"{heading}: {', '.join(names[:5])}{more}")
 
     def is_muted(self, change: Change) -> bool:
-        return (change.table, change.key) in self._muted
+        if (row := (change.table, change.key)) in self._muted or change.table in self._muted_tables:
+            return True
+        return row in self._muted_parts and set() < file_rows.parts_of(change) <= self._muted_parts[row]
 
     def _is_left_alone(self, file: _File) -> bool:
-        return self._row_of(file) in self._muted
+        return (row := self._row_of(file)) in self._muted or row[0] in self._muted_tables
 
     def _name(self, tree: str, path: str) -> str:
         return os.fsencode(self._places.name(tree, path)).decode(errors="backslashreplace")
@@ -162,8 +194,10 @@ class Files:
         images = [it.digest if it and it.kind == "sqlite" else "" for it in (old, new)]
         if any(images):
             name, tables = without_tokens(self._name(*file)), self._ask("tables", *images)
-            return [it for table, *rows in tables for it in file_rows.of_table(f"{name}:{table}", *rows)]
-        changes = [*file_rows.of_file(*self._row_of(file), self._content(old), self._content(new))]
+            return [it for table, *rows in tables for it in self._tables.changes(f"{name}:{table}", *rows)]
+        parts = self._muted_parts.get(self._row_of(file), ())
+        before, after = (file_rows.without(self._content(it), parts) for it in (old, new))
+        changes = [*file_rows.of_file(*self._row_of(file), before, after)]
         if any(re.search(it, self._name(*file)) for it in self._ignore):
             self._muted.add(self._row_of(file))
             self._remarks.note(

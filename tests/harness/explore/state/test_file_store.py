@@ -10,6 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from crosswind.clusters.files import databases
+from crosswind.harness.explore.judgement.file_noise import FileNoise
+from crosswind.harness.explore.state import Stores, file_rows
 from crosswind.harness.explore.state.file_places import InView
 from crosswind.harness.explore.state.file_store import Files
 from crosswind.harness.explore.state.tracker import Remarks
@@ -57,6 +60,54 @@ def test_each_change_is_a_row_and_is_undone(confine, tmp_path):  # noqa: F811
             assert (files.delta(), shell(show)) == (wanted, shown)
         assert not files.verify() and not remarks.gaps
     assert contents(app) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confine", ["overlay"], indirect=True)
+def test_noise_hides_no_work(confine, tmp_path):  # noqa: F811
+    app = tmp_path / "mine/app"
+    write(app, {"db": '{"beat": 1, "sum": 5}', "journal": "", "east/a": "", "west/a": ""})
+    sandbox, shell = confine()
+    with Stores([], files=lambda remarks: Files(InView(sandbox, app), pytest.fail, (), remarks)) as stores:
+
+        def after(command):
+            stores.reset()
+            shell(command)
+            return stores.read()
+
+        stores.files.mute_parts(
+            after("sed -i s/1/2/ db; echo tick,2 >> journal; echo 1 poll > log"), "of a timer"
+        )
+        assert not after("sed -i s/2/3/ db; echo tick,30 >> journal; echo connected >> log")
+        for _ in range(2):
+            work = after("sed -i s/5/6/ db; echo paid 1 >> journal; echo tick,4 >> journal")
+            assert [it.new for it in work] == [{"text": '{"sum": "6"}'}, {"line": "paid 1"}]
+        noise = FileNoise(None, stores, [])
+        for paths, is_gap in ((["cache", "journal"], False), (["east/b", "west/c"], True)):
+            assert noise.in_runs([after(f"echo paid >> journal; touch {it}") for it in paths])
+            assert any("`east/*`, `west/*` are not judged" in it for it in stores.gaps) == is_gap
+        assert not after("touch east/d")
+
+
+@pytest.mark.parametrize(
+    ("column", "keys", "shown"),
+    [
+        ("INTEGER PRIMARY KEY", [None, 8, 0], ["#", "#", 0]),
+        ("INTEGER PRIMARY KEY", [42, 6], [42, 6]),
+        ("INTEGER PRIMARY KEY AUTOINCREMENT", [9], ["#"]),
+        ("INTEGER PRIMARY KEY REFERENCES users", [6], [6]),
+        ("BIGINT PRIMARY KEY", [6], [6]),
+    ],
+)
+def test_only_keys_that_sqlite_draws_are_masked(column, keys, shown):
+    tables = file_rows.Tables()
+    for key, wanted in zip(keys, shown, strict=True):
+        with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            db.executescript(f"CREATE TABLE plans (id {column}, plan); INSERT INTO plans VALUES (5, 'free')")
+            old = db.serialize()
+            db.execute("INSERT INTO plans VALUES (?, 'gold')", [key])
+            [table] = databases.differences(old, db.serialize())
+        assert [it.new["id"] for it in tables.changes(*table)] == [wanted]
 
 
 @pytest.fixture
