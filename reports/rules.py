@@ -43,7 +43,8 @@ _NAMES = {
         monotone""",
     "A read returns the latest completed write": "stale-read stale-answer reads-go-back",
     "A majority confirms the leader before it answers a read": "read-unconfirmed round-differs",
-    "An acknowledged write is never lost": "lost-append lost-write lost-cas lost-element set-full set-final",
+    "An acknowledged write is never lost": """lost-append lost-write lost-cas lost-element lost-transaction
+        set-full set-final""",
     "A removed element stays removed": "revived-element",
     "Only elements that were added are read": "unexpected-element",
     "A compare-and-set succeeds if it finds the expected value": "refused-cas",

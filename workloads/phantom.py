@@ -18,6 +18,8 @@ WIDTHS = (250, 500, 1000)
 # A block is retired after so many writes that were not refused, or before its narrowest range has no number left.
 WRITES_A_BLOCK, NUMBERS_A_BLOCK = 16, 200
 READ_ONLY, REMOVES, READS_AGAIN = 0.2, 0.4, 0.3
+# This share of new rows lies on a bound of their range, where scans and range locks are off by one.
+ON_A_BOUND = 0.1
 
 
 @dataclass
@@ -45,8 +47,9 @@ class _Block:
         return rng.choice((["delete", row, None], ["move", row, self._unused(rng, self.draw_range(rng))]))
 
     def _unused(self, rng: Random, bounds: list[int]) -> int:
-        while (row := rng.randint(*bounds)) in self.used:
-            pass
+        row = rng.choice(bounds) if rng.random() < ON_A_BOUND else rng.randint(*bounds)
+        while row in self.used:
+            row = rng.randint(*bounds)
         self.used.add(row)
         return row
 

@@ -31,6 +31,12 @@ def background_actions(history: History) -> int:
     return sum(it["succeeded"] for it in history.facts.get("background", {}).values())
 
 
+def background_spans(history: History) -> list[tuple[int, int | None]]:
+    """Return when each action in the background began and ended. Without a record, it may have run all the time."""
+    actions = history.facts.get("background", {}).values()
+    return [(start_ns, end_ns) for it in actions for start_ns, end_ns in it.get("spans_ns", [(0, None)])]
+
+
 def untested_in_background(history: History) -> list[str]:
     return [
         f"the action {action} never succeeded in the background; last: {it['last']}"

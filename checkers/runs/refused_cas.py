@@ -21,6 +21,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, NamedTuple
 
 from crosswind.checkers.history import Call, History, Op, Value
+from crosswind.checkers.runs.maintained import background_spans
 from crosswind.checkers.shared import whole_of
 from crosswind.checkers.verdict import Anomaly, Validity, Verdict, conclude
 from crosswind.checkers.words import count, name_with_asker, shown
@@ -153,13 +154,13 @@ def _is_undisturbed(refusal: _Refusal, history: History, own: CallTable, everyth
 
     This requires that no other operation was in flight, and that no earlier write may still hold a lock. If there was
     a fault, the node must also have acknowledged a write between the end of the last fault and the cas.
+    A maintenance action in the background counts as a fault.
     """
     since_ns, until_ns = refusal.cas.invoke.time_ns, refusal.done.time_ns
     if refusal.may_be_locked or everything.count_in_flight(since_ns, until_ns) > 1:
         return False
-    if history.facts.get("background"):  # a maintenance action may have run at any time
-        return False
-    ends = [it.healed_ns or math.inf for it in history.faults() if it.inject_ns <= until_ns]
+    spans = [*((it.inject_ns, it.healed_ns) for it in history.faults()), *background_spans(history)]
+    ends = [end_ns or math.inf for start_ns, end_ns in spans if start_ns <= until_ns]
     if not ends:
         return True
     nodes = None if refusal.done.node is None else [refusal.done.node]

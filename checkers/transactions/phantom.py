@@ -8,6 +8,8 @@ Only an absent row is ambiguous, since the read may come before its insert or af
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -24,6 +26,7 @@ from crosswind.checkers.words import count, listed
 NAME = "phantom"
 _SEEN, _MISSED = "seen", "missed"
 _INSERT, _REMOVAL = "insert of row ", "removal of row "
+_ACCESS = re.compile(rf"(read|wrote) ({_INSERT}|{_REMOVAL})(-?\d+) = ({_SEEN}|{_MISSED})")
 # A row that a read did not return: (transaction, position of the read, row).
 _Absence = tuple[int, int, int]
 
@@ -140,17 +143,37 @@ class _Judge:
         # Below read committed, the removal by a failed transaction may explain an absent row.
         if not self._model.includes("read-committed"):
             return {}, {}
+        returned: set[tuple[int, int]] = set()
         for index, at, bounds, rows in _reads(group):
             reader = group.calls[index]
+            returned.update((index, row) for row in rows)
+            snapshot_ns = self._snapshot_ns(reader, bounds, {*rows})
             for row in {*group.within(*bounds)}.difference(rows):
                 remover = group.removes.get(row)
-                if self._allows_phantoms and group.inserts[row] is not reader:
+                if (
+                    self._allows_phantoms
+                    and group.inserts[row] is not reader
+                    and (index, row) not in returned
+                ):
                     continue
-                if remover is None or _precedes(reader, remover):
+                if remover is None or _end_ns(reader) < remover.invoke.time_ns:
                     known[index, at, row] = False
                 else:
-                    guesses[index, at, row] = _precedes(group.inserts[row], reader)
+                    guesses[index, at, row] = _end_ns(group.inserts[row]) < snapshot_ns
         return known, guesses
+
+    def _snapshot_ns(self, reader: Call, bounds: Sequence[int], rows: set[int]) -> float:
+        """Guess up to when a read shows the commits. Each wrong guess about a stale read would cost a search."""
+        inserts, removes, within = self._group.inserts, self._group.removes, self._group.within(*bounds)
+        missed = [removes[row] for row in rows if row in removes]
+        missed += [inserts[row] for row in within if row not in rows and row not in removes]
+        until_ns = min((_end_ns(it) for it in missed if it.type == "ok"), default=math.inf)
+        if until_ns >= reader.invoke.time_ns:
+            return reader.invoke.time_ns
+        for row in sorted(within, key=lambda it: -_end_ns(inserts[it])):
+            if row not in rows and row in removes and _end_ns(removes[row]) >= until_ns:
+                until_ns = min(until_ns, _end_ns(inserts[row]))
+        return until_ns
 
     def _judge(self, absences: Mapping[_Absence, bool]) -> Outcome:
         """Judge the transactions as ones on registers. An absence that is not given constrains nothing."""
@@ -188,14 +211,24 @@ class _Judge:
                 yield ["w", f"{_INSERT}{where if f == 'insert' else value}", _SEEN]
 
     def _reworded(self, anomaly: Anomaly) -> Anomaly:
-        """Tell a cycle in terms of ranges and rows. Adya's names lose their "-item" if a new row was missed."""
+        """Tell an anomaly in terms of ranges and rows. Adya's names lose their "-item" if a new row was missed."""
         if not anomaly.cycle:
-            return anomaly
+            message = _ACCESS.sub(self._access, anomaly.message)
+            message = re.sub(rf"(written|writes|wrote) {_SEEN}", r"\1 that", message)
+            return replace(anomaly, message=re.sub(rf"had read ({_SEEN}|{_MISSED})", r"had \1 that", message))
         cycle = tuple(replace(step, why=self._why(step)) for step in anomaly.cycle)
         is_phantom = any(step.relation.startswith(f"rw {_INSERT}") for step in cycle)
         reasons = "; ".join(f"#{step.source} comes before #{step.target}: {step.why}" for step in cycle)
         kind = anomaly.kind.replace("-item", "") if is_phantom else anomaly.kind
         return replace(anomaly, kind=kind, message=f"{reasons}. No order has all of these", cycle=cycle)
+
+    def _access(self, match: re.Match[str]) -> str:
+        verb, register, row, value = match.groups()
+        writer = (self._group.inserts if register == _INSERT else self._group.removes).get(int(row))
+        if writer is None:
+            return f"found row {row}"
+        write, outcome = _write(writer, int(row)), "saw" if value == _SEEN else "missed"
+        return write if verb == "wrote" else f"{outcome} that #{writer.invoke.index} {write}"
 
     def _why(self, step: Dependency) -> str:
         relation, calls = step.relation.partition(" ")[0], self._group.calls
@@ -220,5 +253,5 @@ def _write(call: Call, row: int) -> str:
     )
 
 
-def _precedes(one: Call, other: Call) -> bool:
-    return one.completion is not None and one.completion.time_ns < other.invoke.time_ns
+def _end_ns(call: Call) -> float:
+    return math.inf if call.completion is None else call.completion.time_ns

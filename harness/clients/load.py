@@ -13,6 +13,7 @@ from typing import Any, cast
 from crosswind.checkers.history import Op
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.checkers.runs.coverage import CONNECT_FASTER
+from crosswind.checkers.runs.durability import Commits
 from crosswind.checkers.shared import prefix_of
 from crosswind.clusters.user.clients.client import SlowConnect, UserClient
 from crosswind.clusters.user.clients.threads import Work, run_in_threads, sleep_until_done
@@ -25,6 +26,7 @@ from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.protocols import Client, Clients, Cluster, Slot
 from crosswind.system.interface import Fail
+from crosswind.workloads import TRANSACTIONAL
 from crosswind.workloads.answers import ShapeError
 from crosswind.workloads.workload import Drain, Operation, Origin, Unfinished, Value, Workload
 
@@ -53,6 +55,7 @@ class Load:
     prefix:  the prefix of this workload's operation names in the history
     besides: async functions that run alongside the clients. Each gets an event, and stops when that event is set
     last_write: the value of the last acknowledged write, or None
+    commits: what the final reads must show, if the consistency model does not demand it
     """
 
     def __init__(
@@ -71,6 +74,7 @@ class Load:
         self.besides: list[Callable[[asyncio.Event], Work]] = []
         self.recovered = False
         self.last_write: Value = None
+        self.commits: Commits | None = None
         parts, part = len(plan.workloads), len(self.loads)
         self.loads.append(self)
         self.prefix = prefix_of(workload.name) if parts > 1 else ""
@@ -294,7 +298,9 @@ class Load:
                     asked, answer = await self._operate(
                         client, slot, process, f, value, ask_twice=twice, flush=False
                     )
-                    self._recorder.commits += may_rush and answer.type == "ok" and self._writes(f, value)
+                    self._recorder.commits += (
+                        may_rush and answer.type == "ok" and _writes(self.workload, f, value)
+                    )
                     back_off_s = 0.0 if answer.type == "ok" else self._back_off_s(client, answer)
                     if back_off_s:
                         due = max(due, now_s() + back_off_s)
@@ -306,9 +312,6 @@ class Load:
                             break
             finally:
                 await client.close()
-
-    def _writes(self, f: str, value: Any) -> bool:
-        return f == self.workload.write and (f != "txn" or any(micro[0] != "r" for micro in value))
 
     async def _until_due_or_rush(self, due_s: float, stop: asyncio.Event) -> float:
         """Wait until an operation is due, which a rush brings forward. Return when it was due."""
@@ -390,6 +393,8 @@ class Load:
         except client.uncertain as doubt:
             if isinstance(doubt, ShapeError):  # a system may call every exception uncertain
                 raise
+            if self.commits:
+                self.commits.doubt(value)
             seen = doubt.value if isinstance(doubt, Unfinished) else value
             return asked, record(
                 process, "info", f, seen, client.node, error=str(doubt) or type(doubt).__name__
@@ -404,6 +409,8 @@ class Load:
         answer = record(process, "ok", f, seen, client.node, None, client.index, flush=flush)
         if operation == workload.write:
             self.last_write = value
+        if self.commits:
+            self.commits.note(asked.index, seen)
         return asked, answer
 
     def _new_process(self) -> int:
@@ -470,9 +477,14 @@ class Caller:
 def _draw_one(workload: Workload, wanted: str, rng: Random, client: Client | None = None) -> Operation:
     draw = _method(workload, "draw_for")
     f, value = draw(client, rng)
-    while wanted not in (f, ""):
+    while wanted and not (_writes(workload, f, value) if wanted == workload.write else f == wanted):
         f, value = draw(client, rng)
     return f, value
+
+
+def _writes(workload: Workload, f: str, value: Any) -> bool:
+    """Return whether an operation is the workload's write. A transaction that only reads is not."""
+    return f == workload.write and (workload.name not in TRANSACTIONAL or any(it[0] != "r" for it in value))
 
 
 def _method(workload: Workload, name: str) -> Callable[..., Any]:

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from crosswind.checkers.run_facts import RunFacts
+from crosswind.checkers.runs.durability import Commits, hides_losses
 from crosswind.clusters.user.base import Described
 from crosswind.harness.clients.deletes import decide_deletes
 from crosswind.harness.clients.fill import fill
@@ -19,6 +20,7 @@ from crosswind.harness.clients.sql_tables import reset_tables
 from crosswind.harness.errors import RehearsalError
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.watch import Watch
+from crosswind.workloads import TRANSACTIONAL
 from crosswind.workloads.deleting import Deleting
 from crosswind.workloads.keyed import Keyed
 
@@ -42,6 +44,10 @@ class AroundLoad:
         }
         self._of_each: dict[Load, RunFacts] = {it: {} for it in load.loads}
         self._is_shared = len(load.loads) > 1
+        consistency = self._plan.consistency or cluster.options.consistency
+        for it, name in zip(load.loads, self._plan.workloads, strict=True):
+            if name in TRANSACTIONAL and hides_losses(consistency):
+                it.commits = Commits()
         for it in (it for it in load.loads if it.workload.local):
             self._of_each[it]["local"] = list(it.workload.local)
             self._facts.setdefault("local", []).extend(it.prefix + f for f in it.workload.local)

@@ -55,6 +55,7 @@ class RollCall:
         self._stuck: dict[str, dict[str, Any]] = {}
         self._refusing: set[str] = set()  # nodes that refuse reads as followers
         self._callers: list[Caller] = []
+        self._lost: list[dict[str, Any]] = []  # the commits that final reads lacked to the last
 
     @property
     def facts(self) -> dict[str, Any]:
@@ -105,6 +106,7 @@ class RollCall:
             "answered": len(ops) + len(drains) - len(unfinished),
             "ops": sorted([*ops, *(index for it in drains for index in it.ops)]),
             **({"unfinished": unfinished} if unfinished else {}),
+            **({"lost": self._lost} if self._lost else {}),
         }
 
     async def _drains(self, serving: Sequence[str], now_s: Callable[[], float]) -> list[Drained]:
@@ -209,7 +211,7 @@ class RollCall:
                 while True:
                     too_late = now_s() >= late_s
                     answer = await caller.ask(*read)
-                    if answer.type == "ok" and (too_late or self._workload.is_complete(answer.value)):
+                    if answer.type == "ok" and self._accept(answer, caller, too_late=too_late):
                         found.append(caller.invocation)
                         break
                     if answer.type != "ok" and self._manner(answer) in refusals:
@@ -218,6 +220,13 @@ class RollCall:
                         return found + [None] * (len(reads) - done)
                     await sleep(PAUSE_S)
         return found
+
+    def _accept(self, answer: Op, caller: Caller, *, too_late: bool) -> bool:
+        """Return whether a final read needs no repetition. If time is up, record the commit that it lacks."""
+        missed = self._load.commits.missed_by(answer.value) if self._load.commits else None
+        if missed and too_late:
+            self._lost.append(missed | {"read": caller.invocation})
+        return too_late or (not missed and self._workload.is_complete(answer.value))
 
     def _manner(self, answer: Op) -> Manner:
         """Classify an answer. Ignore names, addresses and numbers, so that all followers' refusals compare equal."""

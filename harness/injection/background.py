@@ -27,7 +27,10 @@ REST = 3
 
 
 class Background:
-    """Runs one action at a time. facts: {action: how often it was "tried" and "succeeded", and its "last" result}"""
+    """Runs one action at a time.
+
+    facts: {action: how often it was "tried" and "succeeded", its "last" result, and the "spans_ns" of its turns}
+    """
 
     def __init__(self, plan: Plan, cluster: Cluster, recorder: Recorder, injector: Injector) -> None:
         self._cluster, self._recorder, self._injector = cast(CanMaintain, cluster), recorder, injector
@@ -35,7 +38,7 @@ class Background:
         self._rng = Random(f"{plan.seed}/background")
         self._served = 0
         self.facts: dict[str, dict[str, Any]] = {
-            name: {"tried": 0, "succeeded": 0, "last": "the run ended before its turn"}
+            name: {"tried": 0, "succeeded": 0, "last": "the run ended before its turn", "spans_ns": []}
             for name in in_background(self._cluster.actions())
         }
 
@@ -72,8 +75,10 @@ class Background:
         options = {"action": name, "pick": draw_pick(self._rng), "seed": self._rng.randrange(2**32)}
         step, facts = Step(BACKGROUND, 0.0, Maintenance.name, "inject", "one", options), self.facts[name]
         facts["tried"] += 1
+        facts["spans_ns"].append(span := [self._recorder.now_ns(), None])
         await self._nemesis.inject(self._cluster, step)
         evidence = await self._nemesis.heal(self._cluster, step)
+        span[1] = self._recorder.now_ns()
         facts |= {"succeeded": facts["succeeded"] + evidence.took_effect, "last": evidence.summary}
         if "bug" in evidence.facts:
             facts["bug"] = evidence.summary

@@ -23,6 +23,7 @@ from crosswind.checkers.linearizability import NAME as LINEARIZABILITY
 from crosswind.checkers.online.stored import StoredOps, in_memory
 from crosswind.checkers.runs.coverage import workload_coverage
 from crosswind.checkers.runs.deletes import about_deletes
+from crosswind.checkers.runs.durability import lost_commits
 from crosswind.checkers.runs.leaderships import failovers
 from crosswind.checkers.runs.progress import can_fail_over, workload_progress
 from crosswind.checkers.runs.refused_cas import with_refused_cas
@@ -189,7 +190,7 @@ def model_verdicts(run: Run, **options: Any) -> list[Verdict]:
         raise RecordError(f"{run.path}: {error}") from None
     if _crash_of(run.meta) and "final_reads" not in run.history.facts and not options.get("linearizable"):
         return [_without(verdict, _UNTIL_THE_END.get(model, ()))]
-    return [verdict]
+    return [verdict] if verdict.valid is Validity.NO else [verdict, *lost_commits(run.history)]
 
 
 def _without(verdict: Verdict, kinds: Collection[str]) -> Verdict:

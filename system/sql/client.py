@@ -118,9 +118,12 @@ class SqlClient(SqlConnection):
         lock = "" if level_of(self.isolation) in self._dialect.safe_updates else " FOR UPDATE"
         return {it: self._varied.get(self._sql_schema.accounts, it, lock) for it in sorted(accounts)}
 
-    def balances(self) -> dict[int, int]:
-        table = self._sql_schema.accounts
-        return dict(self._send_sql(f"SELECT {table.key}, {table.value} FROM {table}"))
+    def balances(self) -> dict[Any, int]:
+        table, found = self._sql_schema.accounts, dict[Any, int]()
+        for account, balance in self._send_sql(f"SELECT {table.key}, {table.value} FROM {table}"):
+            # The checker reports a second row for one key as an account that should not exist.
+            found[f"{account}-again" if account in found else account] = balance
+        return found
 
     def txn(self, operations: list[list[Any]]) -> list[list[Any]]:
         return self._run_micros(operations, self.read_list, {"append": self.append})
@@ -130,10 +133,16 @@ class SqlClient(SqlConnection):
 
     def range_txn(self, operations: list[list[Any]]) -> list[list[Any]]:
         varied, rows = self._varied, self._sql_schema.rows
-        move = partial(varied.move, rows)
+        seen: set[int] = set()
+        move = partial(varied.move, rows, seen=seen)
+
+        def select(bounds: list[int]) -> list[int]:
+            seen.update(found := varied.select(rows, bounds))
+            return found
+
         return self._run_micros(
             operations,
-            partial(varied.select, rows),
+            select,
             {"insert": lambda row, _: varied.insert(rows, row, 0), "delete": move, "move": move},
         )
 

@@ -98,8 +98,12 @@ class Statements:
         statement = f"SELECT sk FROM {table} WHERE {column} BETWEEN %s AND %s{self._lock()}"
         return [row[0] for row in self._send(statement, *bounds)]
 
-    def move(self, table: Table, row: int, to: int | None) -> None:
-        """Give a row another number, or delete it if `to` is None."""
+    def move(self, table: Table, row: int, to: int | None, seen: Collection[int]) -> None:
+        """Give a row another number, or delete it if `to` is None.
+
+        seen: the rows that the transaction has read. Nobody else removes this row, so no old snapshot explains that
+              one of these is missing. The transaction then goes on, and the checkers find its write lost
+        """
         where = f"WHERE {self._row_column} = %s"
         if to is None:
             found = self._changes(f"DELETE FROM {table} {where}", row)
@@ -108,7 +112,9 @@ class Statements:
         else:
             found = self._changes(f"UPDATE {table} SET id = %s, sk = %s {where}", to, to, row)
         if not found:
-            raise Fail("the row is missing")
+            self._connection._note("/* found no row */")
+            if row not in seen:
+                raise Fail("the row is missing")
 
     def _changes(self, statement: str, *values: object) -> bool:
         """Run a statement, and return whether it has changed a row."""

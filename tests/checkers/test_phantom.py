@@ -3,11 +3,13 @@
 from collections import Counter
 from itertools import count, permutations
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from crosswind.checkers.history import History, HistoryError, Op
 from crosswind.checkers.judging import judge
+from crosswind.checkers.transactions import phantom
 
 
 def history_of(*transactions):
@@ -95,6 +97,11 @@ def test_the_verdict_is_that_of_a_search_of_all_orders(model, histories):
 
 SKEW = [(0, 9, "ok", [["r", [0, 9], []], ["insert", row, None]]) for row in (3, 4)]
 CHANGED = [(0, 9, "ok", [["r", [0, 9], []], ["r", [0, 9], [3]]]), (1, 2, "ok", [["insert", 3, None]])]
+GONE = [
+    CHANGED[1],
+    (3, 9, "ok", [["r", [0, 9], [3]], ["r", [0, 9], []]]),
+    (4, 5, "ok", [["delete", 3, None]]),
+]
 
 
 @pytest.mark.parametrize(
@@ -104,6 +111,8 @@ CHANGED = [(0, 9, "ok", [["r", [0, 9], []], ["r", [0, 9], [3]]]), (1, 2, "ok", [
         (SKEW, "snapshot-isolation,repeatable-read", []),
         (CHANGED, "snapshot-isolation", ["phantom-read"]),
         (CHANGED, "read-uncommitted,read-committed,repeatable-read,monotonic-atomic-view", []),
+        (GONE, "repeatable-read", ["non-repeatable-read"]),
+        (GONE, "read-committed", []),
         ([CHANGED[0], (1, 2, "fail", [["insert", 3, None]])], "read-committed", ["G1a"]),
         ([CHANGED[1], (3, 4, "ok", [["r", [0, 9], [3, 3]]])], "serializable", ["duplicate-elements"]),
         ([CHANGED[1], (3, 4, "ok", [["r", [4, 9], [3]]])], "serializable", ["garbage-read"]),
@@ -119,6 +128,25 @@ def test_a_phantom_names_the_row_that_each_transaction_missed():
         "#0 read 0..9 and missed that #1 inserted row 4",
         "#1 read 0..9 and missed that #0 inserted row 3",
     }
+
+
+def test_a_missed_write_of_its_own_is_told_in_rows():
+    verdict = judge(history_of(CHANGED[1], (3, 4, "ok", [["move", 3, 4], ["r", [4, 9], []]])), "phantom")
+    assert (
+        verdict.anomalies[0].message
+        == "#2 missed that #2 moved row 3 to 4, although it had written that before"
+    )
+
+
+def test_stale_reads_need_no_search():
+    moves = [(10 * row, 10 * row + 1, "ok", [["move", row, row + 1]]) for row in range(3, 9)]
+    reads = [(100, 101, "ok", [["r", [0, 9], rows]]) for rows in ([], [3], [5])]
+    with patch.object(phantom, "judge_columns", wraps=phantom.judge_columns) as tries:
+        assert (
+            judge(history_of(CHANGED[1], *moves, *reads), "phantom", consistency="serializable").valid
+            == "yes"
+        )
+    assert tries.call_count == 1
 
 
 def test_reads_of_ranges_without_writes_are_vacuous():

@@ -79,6 +79,22 @@ def test_a_wrong_class_is_refused_before_the_run(wrong):
         crosswind.run(Db, "txn", "none")
 
 
+def test_only_a_row_that_was_not_read_may_be_missing():
+    client = Mocked(None, ())
+    cursor = client.db.cursor()
+    cursor.rowcount, cursor.fetchall.return_value = 0, [(3,)]
+    client.range_txn([["r", [0, 9], None], ["delete", 3, None]])
+    cursor.execute.assert_called_with("COMMIT")
+    with pytest.raises(crosswind.Fail, match="missing"):
+        client.range_txn([["r", [0, 9], None], ["delete", 4, None]])
+
+
+def test_two_rows_of_one_account_are_not_merged():
+    client = Mocked(None, ())
+    client.db.cursor().fetchall.return_value = [(0, 100), (0, 95), (1, 105)]
+    assert client.balances() == {0: 100, "0-again": 95, 1: 105}
+
+
 def ran(server, workload, nemesis, folder, seed=1, **options):
     try:
         plan = Plan(workload, tuple(nemesis.split(",")), seed, system=f"{SERVERS}:{server}", **options)

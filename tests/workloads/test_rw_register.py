@@ -46,7 +46,7 @@ def store(validated):
     ],
 )
 def test_a_store_has_only_the_isolation_that_it_validates(validated, consistency, valid):
-    history = run(RegisterTransactions(), store(validated))
+    history = run(RegisterTransactions(), store(validated), seconds=6)
     verdict = judge(history, RegisterTransactions.model, consistency=consistency)
     assert verdict.valid == valid, verdict.summary
 

@@ -116,3 +116,11 @@ def test_a_run_that_was_judged_on_the_way_is_judged_without_loading_it(tmp_path)
     run = Run(tmp_path, {"plan": {"workload": "register"}}, History(stored, facts=FACTS), None)
     (verdict,) = data_verdicts(run)
     assert [it.ops for it in verdict.anomalies] == [(0, 2, 4)] and "loaded" not in vars(stored)
+
+
+@pytest.mark.parametrize(("during", "validity"), [(True, Validity.YES), (False, Validity.NO)])
+def test_background_maintenance_excuses_only_a_cas_that_it_may_have_met(during, validity):
+    done = ops(WRITTEN, refused(), FOUND)
+    span = [0, done[3].time_ns if during else 1]
+    history = History(done, facts=FACTS | {"background": {"compact": {"spans_ns": [span]}}})
+    assert with_refused_cas(linearizability(history), history).valid is validity
