@@ -234,6 +234,7 @@ def test_how_late_messages_pass_the_supervisor_counts_as_the_hosts_delay(tmp_pat
     async def run() -> None:
         async with supervised(tmp_path, []) as supervision:
             await supervision.ask("measure", path=str(lag))
+            wait_until(lag.exists)
             os.kill(supervision.pid, signal.SIGSTOP)
             await asyncio.sleep(0.2)
             os.kill(supervision.pid, signal.SIGCONT)
