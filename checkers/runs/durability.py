@@ -24,7 +24,7 @@ def hides_losses(consistency: str | None) -> bool:
 
 
 class Commits:
-    """What the transactions so far must have left behind, in whichever order they took effect."""
+    """Tracks the values that final reads must show or lack, whatever the order of the commits."""
 
     def __init__(self) -> None:
         # {key: {value: (whether a read must show it or must not, the transaction)}}. A row is its own key.

@@ -2,9 +2,11 @@
 
 from collections import deque
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
+from crosswind.harness.explore.running import pollers
 from crosswind.harness.explore.running.background import Background
 from crosswind.harness.scripted.at_exchange import Seen
 from crosswind.harness.scripted.schedule import Schedule, Stage, Trace
@@ -69,3 +71,17 @@ def test_a_background_statement_passes_and_is_no_step():
 def test_reads_at_once_are_a_gap_only_if_an_actor_writes_one_of_their_tables(joined):
     _, trace = scheduled(statement=f"SELECT * FROM a JOIN {joined} USING (id)")
     assert any("at once" in it for it in trace.doubts) == (joined == "jars")
+
+
+def test_a_job_is_awaited_until_the_poll_of_its_table_has_come(monkeypatch):
+    watched = pollers.Pollers()
+    poll = Seen(0, 0, "api", "db", "reply", "SELECT jobs -> empty", 1, "postgres", False, None, harmless=True)
+
+    def is_due(table, now_s):
+        monkeypatch.setattr(pollers, "time", SimpleNamespace(monotonic=lambda: now_s))
+        return watched.are_due([table], since_s=101)
+
+    watched.see(poll, "api", 100, is_idle=True)
+    assert not is_due("orders", 102) and is_due("jobs", 102)
+    watched.see(poll, "api", 103, is_idle=True)
+    assert not is_due("jobs", 104)
