@@ -191,6 +191,9 @@ class Supervisor(Tapping, ProcessVerbs):
             "pushes": self._gate.pushes.report(),
         }
 
+    async def unasked(self, nodes: list[str]) -> dict[str, Any]:
+        return {"requests": self._gate.unasked(nodes)}
+
     async def steer_pushes(self, action: str, node: str) -> None:
         await self._gate.steer(action, node)
 

@@ -206,6 +206,20 @@ class Gate:
         self._requests = {key: it for key, it in self._requests.items() if it.state != "done"}
         return [*map(_facts, requests)]
 
+    def unasked(self, nodes: Collection[str]) -> list[Facts]:
+        """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
+        waiting = {it.link[0] for it in self._taps.open if it.listens or (it.asked and may_block(it.asked))}
+        return [
+            _facts(_Request(tap, exchange, True, "done"))
+            | {
+                "age_s": time.monotonic() - last_s,
+                "span_s": last_s - first_s,
+                "awaits_work": tap.link[0] in waiting,
+            }
+            for tap, exchange, first_s, last_s in self._taps.unasked
+            if tap.link[0] in nodes and exchange.outcome
+        ]
+
     async def _nap(self, seconds: float) -> None:
         self._stirred.clear()
         with contextlib.suppress(TimeoutError):

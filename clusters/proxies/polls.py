@@ -6,9 +6,17 @@ reply, and the caller has sent only polls since then.
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Any
+
+_ABOUT_THE_BODY = re.compile(rb"\n(?:content-length|etag):[^\r]*", re.IGNORECASE)
+
+
+def hash_answer(protocol: str, reply: bytes) -> int:
+    """Return a hash of a reply. In HTTP, other headers vary anyway, and the body may not have arrived yet."""
+    return hash(b"".join(_ABOUT_THE_BODY.findall(reply)) if protocol == "http" else reply)
 
 
 class Polls:
@@ -45,13 +53,16 @@ class Polls:
 class Changes(Polls):
     """Takes every message for a repeat, except a poll's new answer and the next two exchanges of that poll.
 
-    A wait loop ends with a new answer, so these may come from the code after the loop.
+    A wait loop ends with a new answer, so these may come from the code after the loop. A call that may write is no
+    poll, but a loop can wait with it too. Its new answer counts if the two before it were equal.
     """
 
     def __init__(self) -> None:
         super().__init__()
         # {caller: {request: its last answer, and how many more requests count}}
         self._answers: dict[str, dict[int, tuple[int, int]]] = defaultdict(dict)
+        # {(caller, request, label of the reply): the last two answers} for the calls that may write
+        self._last: dict[tuple[str, int, str], list[int]] = defaultdict(list)
 
     def is_repeat(self, entry: Mapping[str, Any]) -> bool:
         answers, content = self._answers[entry["source"]], entry["content"]
@@ -60,9 +71,13 @@ class Changes(Polls):
             return answers.get(content, (0, 0))[1] <= 0
         asked = self._asked.pop(entry["number"], content)
         if not entry["harmless"]:
-            if not entry["routine"]:
-                answers.clear()
-            return True
+            if entry["routine"]:
+                return True
+            answers.clear()
+            earlier, answer = self._last[entry["source"], asked, entry["label"]], entry["answer"]
+            is_new = len(earlier) == 2 and earlier[0] == earlier[1] != answer and not entry["one_way"]
+            earlier[:] = *earlier[-1:], answer
+            return not is_new
         last, left = answers.get(asked, (content, 0))
         answers[asked] = content, left - 1 if content == last else 2
         return bool(content == last) and left <= 0

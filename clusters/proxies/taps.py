@@ -14,17 +14,19 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from itertools import islice
 from random import Random
 from typing import TYPE_CHECKING, Literal, Protocol
 
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine.addresses import Pair
-from crosswind.clusters.proxies.polls import Polls
+from crosswind.clusters.proxies.polls import Polls, hash_answer
 
 if TYPE_CHECKING:
     from crosswind.clusters.proxies.exchanges import Parser, Piece
     from crosswind.clusters.proxies.exchanges.exchange import Exchange
+    from crosswind.clusters.proxies.unasked import Unasked
 
 Side = Literal["request", "reply"]
 # What happens to a connection after the bytes that pass. "hold" stops one direction until the tap resumes it.
@@ -214,6 +216,12 @@ class Taps:
         self._plain: set[tuple[Pair, str | None]] = set()  # the labels so far that have no operation
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
+    @cached_property
+    def unasked(self) -> Unasked:
+        from crosswind.clusters.proxies.unasked import Unasked
+
+        return Unasked()
+
     def tap(self, link: Pair, reset: Callable[[], None], wire: Wire) -> Tap:
         """Create the tap for a new connection. If `makers` has a factory for the link, use that factory."""
         return self.makers.get(link, Tap)(self, link, reset, wire)
@@ -311,6 +319,7 @@ class Taps:
                 "fault": None,
                 "harmless": exchange.harmless,
                 "content": hash((link[1], exchange.request, exchange.reply if exchange.harmless else None)),
+                "answer": hash_answer(exchange.protocol, exchange.reply),
                 "one_way": exchange.one_way or not exchange.request,
                 "error": piece.error.name if piece.error else "",
                 "problem": _IN_PARTS if has_passed else exchange.problem,
@@ -397,7 +406,9 @@ class Tap:
             self.sent_bytes += len(piece.data)
             if piece.names and self._taps.take_stack:
                 self._taps.take_stack(self, piece.exchange)
-        for exchange in (it.exchange for it in pieces if it.names):
+        for piece in (it for it in pieces if it.names):
+            exchange = piece.exchange
+            self._taps.unasked.see(self, piece, self._taps.open)
             self.asked = exchange if side == "request" else self.asked
             self.listens |= "SUBSCRIBE" in exchange.title or "LISTEN" in exchange.title
             if len(self.opening) < 3 and exchange.routine and exchange not in self.opening:

@@ -69,6 +69,10 @@ class Traps:
         """Release held requests, wait for the system to become idle, and return the state of all requests."""
         return await self._ask("advance", timeout_s=60.0, number=number, keep_reply=keep_reply, wait_s=wait_s)
 
+    async def unasked(self, nodes: Sequence[str]) -> list[Facts]:
+        """Return the requests that these nodes have sent by themselves; see `Gate.unasked`."""
+        return list((await self._ask("unasked", nodes=list(nodes)))["requests"])
+
     async def steer_pushes(self, action: str, node: str) -> None:
         """Delay what servers push, or end that; see `Gate.steer`."""
         await self._ask("steer_pushes", timeout_s=60.0, action=action, node=node)

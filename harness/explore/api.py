@@ -138,7 +138,7 @@ def explore(
     only, skip: a text or regular expression that selects trials by their line
     allow_gaps: pass, with a warning, although some traffic could not be named or hit: on these links,
                 such as "api -> db", or with True anywhere
-    repeats:    how many exchanges of one name to try, if a run has several
+    repeats:    how many exchanges of one name to try, from both ends
     watch_s:    how long to watch for more exchanges after the scenario has returned
     timeout_s:  how long one run of the scenario may take; with `judge`, by default that of the rules
     seed, network, decrypt: as for `crosswind.start`

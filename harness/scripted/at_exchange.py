@@ -35,7 +35,7 @@ class Seen:
     label:  such as "BRPOP" or "BRPOP -> ok", without values. number: an id that a request and its reply share
     routine: whether this is a handshake or a similar message. fault: the fault that hit this message
     harmless: whether this is a reply, and the server is known to have changed nothing
-    content:  a hash of the request. For a harmless reply, the hash also covers the reply
+    content:  a hash of the request. For a harmless reply, the hash also covers the reply. answer: a hash of a reply
     one_way: whether this is a request that gets no reply, or a message that the server pushed
     error: the transient error that `error-reply` can inject here
     problem: why the messages cannot be labelled, or why no error can be injected
@@ -66,6 +66,7 @@ class Seen:
     server_error: str = ""
     stack: str = field(default="", repr=False)
     mail: str = field(default="", repr=False)
+    answer: int = field(default=0, repr=False)
 
 
 @dataclass(frozen=True, slots=True)

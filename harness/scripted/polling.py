@@ -25,6 +25,8 @@ from crosswind.reports.exploration.order import Step
 NOTHING = ("empty", "0", "error")
 # The most requests between two of one poll.
 _BETWEEN = 3
+# The most requests of one round with the same name and data. A loop without a pause may differ only in a timestamp.
+_MOST_SIMILAR = 6
 
 
 @dataclass(eq=False, slots=True)
@@ -139,8 +141,10 @@ def worker_polls(request: Request, taken: Sequence[Request], *, have_ended: bool
 
 def may_go_early(request: Request, taken: Sequence[Request]) -> bool:
     """Tell whether a worker that seems to poll has yet to make this request: its first, or a new one of its round."""
-    own = [it.kind for it in taken if it.actor == request.actor]
-    return not own or not (request.slept or request.kind in own)
+    own = [it for it in taken if it.actor == request.actor]
+    similar = [it.facts["content"] for it in own if it.kind == request.kind]
+    is_new = request.facts["content"] not in similar and len(similar) < _MOST_SIMILAR
+    return not own or (is_new and not request.slept)
 
 
 def _repeats(request: Request, taken: Sequence[Request]) -> int:

@@ -56,6 +56,8 @@ from crosswind.reports.exploration.order import (
 PATIENCE_S, BUSY_S = 0.25, 10.0
 # How long other threads may run, when every actor has its next step.
 RESTLESS_S = 2.0
+# How long an order that begins with a role's start waits for its timer.
+TIMER_S = 5.5
 MOST_STEPS = 2_000
 # How long a poll may go on alone before it is cut off. Common leases and timeouts are longer.
 MOST_POLLS, POLLING_S = 200, 4.0
@@ -102,6 +104,10 @@ class Choice:
         return self.actor + self.mark
 
     @property
+    def awaits_timer(self) -> bool:
+        return self.mark == STARTS and self.actor not in {*NAMES}
+
+    @property
     def is_request(self) -> bool:
         """Tell whether the step sends a request, as opposed to starting an actor or delivering a reply."""
         return bool(self.request and self.request.step and self.request.step.label == self.label)
@@ -109,6 +115,20 @@ class Choice:
     @property
     def switches(self) -> int:
         return (self.running not in ("", self.actor)) + (self.mark in (SLOW, SLOW_PUSH, QUEUED))
+
+
+@dataclass(frozen=True, slots=True)
+class Sleeper:
+    """A role that has sent a request by itself, but had none ready when a call of `together` began.
+
+    call: the number of that call. at: the number of choices before it
+    """
+
+    actor: str
+    facts: Facts
+    is_worker: bool
+    call: int
+    at: int
 
 
 @dataclass(slots=True)
@@ -120,6 +140,7 @@ class Trace:
     hit_at: the number of choices made before the last fault hit. is_lifted: whether a fault let the actors run freely
     idle: (node, request label) for the polls of workers that have no job
     passed: (role, label) of the background statements that were not held
+    missed_timer: whether the order has waited for a timer in vain
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -134,6 +155,8 @@ class Trace:
     is_lifted: bool = False
     idle: set[tuple[str, str]] = field(default_factory=set)
     passed: set[tuple[str, str]] = field(default_factory=set)
+    sleepers: list[Sleeper] = field(default_factory=list)
+    missed_timer: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,11 +215,17 @@ class Schedule:
         self._passing: set[int] = set()
         self._is_actors: dict[int, bool] = {}
         self._pushes: Facts = {"held": {}, "pushed": 0, "jobs": 0}
+        # The actor whose timer the order has waited for.
+        self._timer = ""
         self.is_stopped = False
 
-    def run(self) -> None:
-        """Return when the functions have ended and the workers are idle, or when steps can be held no longer."""
+    def run(self, unasked: Sequence[Facts] = ()) -> None:
+        """Return when the functions have ended and the workers are idle, or when steps can be held no longer.
+
+        unasked: the requests that nodes have sent by themselves before
+        """
         self._await_workers()
+        self._note_sleepers(unasked)
         while not self.is_stopped:
             if len(self._trace.choices) >= MOST_STEPS:
                 self._doubt(f"an order had over {MOST_STEPS:,} steps, and the rest ran freely")
@@ -309,9 +338,10 @@ class Schedule:
 
     def _may_go_early(self, actor: str) -> bool:
         request = self._next(actor)
-        if not request or request.is_kept or request.facts["source"] not in self._stage.workers:
+        if not request or request.is_kept:
             return False
-        return may_go_early(request, self._taken)
+        is_periodic = actor == self._timer or request.facts["source"] in self._stage.workers
+        return is_periodic and may_go_early(request, self._taken)
 
     def _note_replies(self, ready: list[str]) -> set[str]:
         """Note which of the latest replies another actor could overtake. Return the actors whose reply is slow."""
@@ -454,10 +484,30 @@ class Schedule:
                 self._idle |= {*self._stage.workers} - self._nodes.keys()
                 break
             self._rest(wait_s=_LOOK_S)
+        self._await_timer()
         self._nodes = {}
         for request in self._open.values():
             request.actor = self._name(request.facts["source"])
             self._note_job_poll(request)
+
+    def _await_timer(self) -> None:
+        """Wait for a role's next request, if the order begins with its start. No function is held meanwhile."""
+        actor, mark = split_turn(self._order[0]) if self._order else ("", "")
+        if mark != STARTS or actor in self._functions:
+            return
+        self._timer, until_s = actor, time.monotonic() + TIMER_S
+        while all(self._spell(it.facts["source"], 1) != actor for it in self._open.values()):
+            if self.is_stopped or time.monotonic() > until_s:
+                self._trace.missed_timer = True
+                return
+            self._rest(wait_s=_LOOK_S)
+
+    def _note_sleepers(self, unasked: Sequence[Facts]) -> None:
+        trace = self._trace
+        for facts in unasked:
+            if not self._next(actor := self._spell(facts["source"], 1)):
+                is_worker = facts["source"] in self._stage.workers
+                trace.sleepers.append(Sleeper(actor, facts, is_worker, trace.calls, len(trace.choices)))
 
     def _await_jobs(self, workers: set[str]) -> None:
         """Wait until each of the given workers, which have just received a job, sends its first request.
@@ -596,6 +646,8 @@ class Schedule:
         source = facts["source"]
         if source == CLIENT and facts["one_way"] and self._moved in self._started and not self._given_up:
             return self._moved  # it may have ended since
+        if self._moved == self._timer == self._nodes.get(source):
+            return self._timer
         if source == CLIENT:
             callers = (
                 [it for it, future in self._started.items() if not future.done()] or [*self._started] or ["A"]
@@ -618,8 +670,12 @@ class Schedule:
             roles = self._stage.roles
             role = roles.get(node, node)
             number = 1 + sum(roles.get(it) == role for it in self._nodes)
-            self._nodes[node] = f"{role}-{number}" if role != node or role in self._functions else role
+            self._nodes[node] = self._spell(node, number)
         return self._nodes[node]
+
+    def _spell(self, node: str, number: int) -> str:
+        role = self._stage.roles.get(node, node)
+        return f"{role}-{number}" if role != node or role in self._functions else role
 
     def _label(self, request: Request) -> str:
         return self._stage.hide(request.facts["label"])

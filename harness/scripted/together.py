@@ -181,7 +181,7 @@ class InOrder(Block):
         self._schedule = Schedule(stage, self._order, self.trace)
         self._session.loop.do(self._traps.hold_steps(self.workers, self._servers))
         try:
-            self._schedule.run()
+            self._schedule.run(self._session.loop.do(self._traps.unasked([*self.roles])))
         finally:
             self._freed_at = self._session.loop.do(self._traps.free_steps())
 

@@ -13,6 +13,7 @@ from crosswind.reports.exploration.result import (
     ORDERS,
     PAIRS,
     TRIAL_VARIABLE,
+    WITHOUT_EFFECT,
     Exploration,
 )
 
@@ -32,7 +33,9 @@ def extent(result: Exploration) -> str:
 def last_round(result: Exploration) -> list[str]:
     """Return a sentence such as "12 of 40 assumed repeats were tried", if the search has assumed any."""
     repeats = result.account.count(ASSUMED)
-    return [f"{repeats.tried:,} of {repeats.known:,} {ASSUMED} were tried"] if repeats.known else []
+    missed = sum(it.reason == WITHOUT_EFFECT for it in result.account)
+    rest = f"; {missed:,} more ran without effect" if missed else ""
+    return [f"{repeats.tried:,} of {repeats.known:,} {ASSUMED} were tried{rest}"] if repeats.known else []
 
 
 def times(result: Exploration) -> str:

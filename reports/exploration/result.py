@@ -29,6 +29,7 @@ PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
 AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"
 # The trials of the last round.
 ASSUMED = "assumed repeats"
+WITHOUT_EFFECT = "it was run, but its exchange or order did not come again, or its caller only waited"
 AT_FAILURE = "the search ended at its first failure (fail_fast, or pytest's -x)"
 _AFTER_CHECKS = (
     "it hit after the scenario's checks, which therefore could not fail; let the scenario wait for that work,"
@@ -167,6 +168,8 @@ class Message:
     server_error: str = ""
     # The sender's stack as JSON, only in a trial that is repeated to find lines of code.
     stack: str = field(default="", repr=False)
+    # Equal replies share this number.
+    answer: int = field(default=0, repr=False)
 
 
 @dataclass(slots=True)

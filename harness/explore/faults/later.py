@@ -7,7 +7,7 @@ fault. So the scenario is run again without faults, and the exchanges that occur
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
@@ -20,6 +20,9 @@ from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, Exploratio
 
 _LOST = "the trials had this exchange, but more runs without a fault did not, so it got none; raise recover_s"
 _SHIFTS = "some runs have more exchanges of this name, so the faults may have missed one"
+_OTHER_TEXT = (
+    "some runs send another statement under this name, which the faults may have missed; give it a scenario"
+)
 
 
 class LaterExchanges:
@@ -40,6 +43,9 @@ class LaterExchanges:
         self._assumed, counts = assumed, [*map(_counts, known)]
         # How often a run has had each name.
         self._names = _names(known[0]) | _names(known[-1])
+        # The statements of each write, if the known runs agree on them.
+        one, other = _statements(known[0]), _statements(known[-1])
+        self._texts = {call: texts for call, texts in one.items() if texts == other[call]}
         self._first_calls = calls_in(first)
         # A pool may open one more connection at any time, so a handshake is new only when it comes a second time.
         self._handshakes = {name_of(it) for it in first if it.routine} - {*self._names}
@@ -64,7 +70,7 @@ class LaterExchanges:
         for run, is_next in ((made.faulted, False), (made.next_run, True)):
             exchanges = self._new_exchanges(run)
             renamed = {(it.source, it.target, it.label) for it in run if it.exchange in exchanges}
-            for call in new | renamed | self._unusual(run):
+            for call in new | renamed | self._unusual(run) | self._reworded(run):
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
 
     def plan(self, runner: Runner, selection: Selection, result: Exploration) -> list[Point]:
@@ -105,6 +111,9 @@ class LaterExchanges:
             if name_of(it) in more and (name_of(it) not in self._names or it.exchange in steady)
         }
 
+    def _reworded(self, run: Sequence[Message]) -> set[Call]:
+        return {call for call, texts in _statements(run).items() if texts - self._texts.get(call, texts)}
+
     def _unusual(self, run: Sequence[Message]) -> set[Call]:
         return {call for call, count in _counts(run).items() if count > self._most.get(call, 0)}
 
@@ -131,12 +140,23 @@ class LaterExchanges:
         for it in listed:
             if it.unit == FAULTS and not {it.case, str(later.get(it.case))} & entered:
                 account.leave_out(FAULTS, later.get(it.case, it.case), it.reason, it.effect, it.size)
+        for call in sorted(self._reworded(run) - calls):
+            account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _OTHER_TEXT)
         for call in sorted(calls):
             if self._most.get(call) and len({it.variant for it in run if calls_in([it]) == {call}}) > 1:
                 account.leave_out(BLIND_SPOTS, "{} -> {}: {}".format(*call), _SHIFTS)
             self._most[call] = _counts(run)[call]
             self._unexplained.pop(call, None)
         return [it for case, it in later.items() if not {case, str(it)} & entered]
+
+
+def _statements(run: Sequence[Message]) -> dict[Call, set[str]]:
+    """Return the texts, without their values, of each call that may have written."""
+    texts, harmless = defaultdict[Call, set[str]](set), {it.exchange for it in run if it.harmless}
+    for it in run:
+        for call in () if it.exchange in harmless else calls_in([it]):
+            texts[call].add(it.statement)
+    return texts
 
 
 def _names(run: Sequence[Message]) -> Counter[Name]:

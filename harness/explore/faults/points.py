@@ -145,7 +145,7 @@ class Selection:
         for series in _series(runs, first_run, self._repeats, polls) if has_work else ():
             source, target, side, label = series.name
             faults = [it for it in self._faults if side in self._sides[it]]
-            for nth, fault in itertools.product(series.numbers, faults):
+            for nth, fault in itertools.product(_ends_first(series.numbers, self._repeats), faults):
                 regular, distinct = (
                     series.regular and nth == 1,
                     series.distinct if nth > 2 or series.distinct == "changed" else False,
@@ -295,6 +295,13 @@ class Selection:
         )
 
 
+def _ends_first(numbers: Sequence[int], most: int) -> list[int]:
+    """Put both ends of a series among its first `most` numbers, since a loop often ends with other code."""
+    head = (most + 1) // 2
+    tail = max(head, len(numbers) - most // 2)
+    return [*numbers[:head], *numbers[tail:], *numbers[head:tail]]
+
+
 def _moments(fault: str, message: Message) -> list[str]:
     """Return a label for each moment at which a fault can hit: before the message, and sometimes also after it."""
     is_sent = fault == "crash" and message.side == "request" and message.one_way
@@ -414,6 +421,7 @@ def _series(
             yield _Series(
                 name, _merged(seen), numbers, False, most - len(numbers), routine, regular, runs=seen
             )
+            yield from _new_answers(name, changes, routine=routine, of_polls=False)
             continue
         whole, seen = seen, [[it for it in run if not it.is_repeat] for run in seen]
         count = max(map(len, seen))
@@ -422,12 +430,7 @@ def _series(
         yield _Series(
             name, _merged(seen), numbers, count < most, most - count, routine, regular, shifts, runs=whole
         )
-        changed = [run.get(name, []) for run in changes]
-        fewest = min(map(len, changed))
-        if numbers := sorted(
-            {nth for run in changed for nth, it in enumerate(run[:fewest], 1) if it.is_repeat}
-        ):
-            yield _Series(name, _merged(changed), numbers, "changed", 0, routine, runs=changed)
+        yield from _new_answers(name, changes, routine=routine, of_polls=True)
     for name, messages in first.items():
         count, *later = (sum(not it.is_repeat for it in run.get(name, ())) for run in (first, *named))
         if count > max(later):
@@ -448,11 +451,28 @@ def _series(
             )
 
 
+def _new_answers(
+    name: Name, changes: Sequence[Mapping[Name, list[Message]]], *, routine: bool, of_polls: bool
+) -> Iterator[_Series]:
+    """Yield a series for the new answers that each run has, since no fixed number names the end of a wait loop."""
+    changed = [run.get(name, []) for run in changes]
+    fewest = min(map(len, changed))
+    numbers = {
+        nth
+        for run in changed
+        for nth, it in enumerate(run[:fewest], 1)
+        if (of_polls and it.is_repeat) or (it.side == "reply" and not it.harmless)
+    }
+    if numbers:
+        yield _Series(name, _merged(changed), sorted(numbers), "changed", 0, routine, runs=changed)
+
+
 def _at_new_answers(run: Sequence[Message]) -> Iterator[Message]:
     """Yield the new answers of polls, and the requests that follow them."""
     changes = Changes()
     for it in run:
         entry = {"source": it.source, "side": it.side, "number": it.exchange, "content": it.variant}
+        entry |= {"label": it.label, "answer": it.answer}
         if not changes.is_repeat(
             entry | {"harmless": it.harmless, "routine": it.routine, "one_way": it.one_way}
         ):

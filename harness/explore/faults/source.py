@@ -240,6 +240,9 @@ class FaultSource:
             return
         self._planner.record(point, made)
         self._last.note(trial)
+        if made.assumption and trial.outcome in (Outcome.OK, Outcome.WAITED):
+            whole = Plan(replace(point, regular=False), runner=plan.runner, assumption=made.assumption)
+            self._last.add(whole, 1 + (point.fault != "hang"))
         if point in self._likeliest and made.was_hit and trial.outcome in (Outcome.OK, Outcome.CLIENT_ERROR):
             self._reactions[point] = handling
             fresh = Plan(replace(point, regular=False), runner=plan.runner, assumption=_AS_ON_FRESH)

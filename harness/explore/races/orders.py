@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
@@ -41,8 +41,12 @@ NOT_SEEN_TO_GIVE_UP = "was not seen to give up"
 ALIKE = "an equal function starts there in another order"
 _MID_RETRY = "the others go on in the middle of a long retry, as they do near its end in another order"
 _IDLE_ROUND = "a worker has found nothing to do, and the rest is as in an order without that"
-# How often steps are released at once.
-SAMPLES = 30
+_BESIDE_A_TIMER = (
+    "an order that waits for a timer is slow, and one switch at a request is assumed to show its races"
+)
+_NO_TRIGGER = "a plain write is atomic, unless a trigger or a rule makes it read"
+# How often steps are released at once, and how often in the last round.
+SAMPLES, FEW_SAMPLES = 30, 10
 _SAMPLED = (
     "a statement that reads and writes is not atomic, and whether two overlap is up to the server;"
     f" releasing them at once {SAMPLES} times is only a sample"
@@ -134,7 +138,9 @@ class Orders:
         self._missed = most_switches + 1
         # The polls that do not end by themselves, and the pairs of steps that have an order with AT_ONCE.
         self._endless: set[tuple[str, ...]] = set()
-        self._paired: set[frozenset[tuple[str, str, int]]] = set()
+        self._paired: set[frozenset[tuple[str, str, int, bool]]] = set()
+        # The turns that wait for a timer.
+        self._timers: set[str] = set()
         if fault is None:
             self._add(Order(is_likely=True))
 
@@ -194,17 +200,28 @@ class Orders:
         else:
             self._branch(order, choices)
 
+    def await_timer(self, actor: str, before: Sequence[Choice]) -> None:
+        """Add the order that waits for a role's timer after these steps."""
+        seen, switches = [(it.turn, it.label) for it in before], sum(it.switches for it in before)
+        self._timers.add(actor + STARTS)
+        self._add(Order(switches, _RANKS[STARTS], next(self._numbers), seen, len(seen), actor + STARTS))
+
     def _case(self, order: Order) -> str:
         return f"{RACE} {order}{WITH}{self.fault}" if self.fault else str(order)
 
     def _add(self, order: Order) -> None:
+        turns = {order.actor, *(turn for turn, _ in order.seen[: order.at])} if self._timers else set()
+        waits = bool(turns & self._timers)
+        if waits and (order.switches > 1 or any(it.endswith((SLOW, STARTS)) for it in turns - self._timers)):
+            order = replace(order, assumption=order.assumption or _BESIDE_A_TIMER)
         if order.switches <= self._most and order.assumption:
             self._account.leave_out(self._unit, self._case(order), order.assumption, Effect.NONE)
             self.assumed.append(order)
         elif order.switches <= self._most:
             self._account.add(self._unit, self._case(order))
             if not self._by_rounds:
-                key: tuple[float, ...] = order.switches, not order.is_likely
+                # Orders that wait for a timer must not use up the budget of the quick ones.
+                key: tuple[float, ...] = order.switches + (2 if waits else 0), not order.is_likely
             elif order.is_likely:  # the switches of one actor come before the other actor gets to start
                 key = Round.FIRST, -order.switches
             else:
@@ -301,13 +318,19 @@ class Orders:
             yield variant(STARTS, choice.switches + 1, actor, (choice.actor + STARTS, "starts"))
         # The step at which each other actor is held. It may come much later in this order.
         held = {it.actor: it for it in reversed(choices[at + 1 :])}
-        for other in (
-            it for it in held.values() if not is_assumed and _may_overlap(choice, it, self._has_files)
-        ):
-            pair = frozenset((it.actor, it.label, _nth_write(choices, it)) for it in (choice, other))
+        for other in () if is_assumed else held.values():
+            may_overlap = _may_overlap(choice, other, self._has_files)
+            if not (may_overlap or _are_plain_writes(choice, other)):
+                continue
+            pair = frozenset(
+                (it.actor, it.label, _nth_write(choices, it), may_overlap) for it in (choice, other)
+            )
             if pair not in self._paired:
                 self._paired.add(pair)
                 new = variant(AT_ONCE, choice.switches, other.actor, (choice.actor + AT_ONCE, choice.label))
+                if not may_overlap:
+                    yield replace(new, assumption=_NO_TRIGGER)
+                    continue
                 # Within transactions, the orders with lock waits show most of what an overlap can.
                 is_late = not (
                     self._has_files
@@ -410,6 +433,31 @@ def _may_overlap(first: Choice, second: Choice, has_files: bool) -> bool:
     # The second may have found nothing to do only because the first had ended.
     may_write = a["calls_function"] or not first.request.is_fruitless
     return may_write and (_may_disturb(a, b) or _may_disturb(b, a))
+
+
+def _are_plain_writes(first: Choice, second: Choice) -> bool:
+    """Tell whether two actors are ready to write to one SQL server, each outside a transaction."""
+    others = {*first.ready, *first.alike} - {first.actor}
+    if not (first.request and second.request and second.is_request and second.actor in others):
+        return False
+    a, b = first.request.facts, second.request.facts
+    return a["target"] == b["target"] and all(it["writes"] and it["autocommits"] for it in (a, b))
+
+
+def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Iterator[str]:
+    """Yield the functions' writes that follow a read of their data, and that a later run has less often."""
+    steps = [[it for it in run if it.is_request and it.actor in {*NAMES}] for run in (first, later)]
+    more, read = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1]), set[_Access]()
+    for choice in steps[0]:
+        for server, table, writes in _accesses(choice):
+            if not writes:
+                read.add((server, table, True))
+            elif (
+                choice.label in more
+                and (server, table, True) in read
+                and not choice.label.startswith("COMMIT")
+            ):
+                yield choice.label
 
 
 def _may_disturb(write: Facts, compound: Facts) -> bool:

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 import contextlib
+import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
 from crosswind.clusters.proxies.gate import GAVE_UP
 from crosswind.harness.explore.faults.points import ANY, Repeat, Selection
-from crosswind.harness.explore.races.orders import ALIKE, SAMPLES, Order, Orders
+from crosswind.harness.explore.races.orders import (
+    ALIKE,
+    FEW_SAMPLES,
+    SAMPLES,
+    Order,
+    Orders,
+    only_in_first_run,
+)
 from crosswind.harness.explore.races.scenario import describe_order, single_trial
+from crosswind.harness.explore.races.sleepers import Sleepers
 from crosswind.harness.explore.races.timers import Timers
 from crosswind.harness.explore.running.attempt import Attempt, Plan, TrialRunner, attempt
 from crosswind.harness.explore.search.assumed import LastRound
@@ -44,10 +53,13 @@ from crosswind.reports.exploration.result import (
 
 # How often an order is run before it counts as one that does not repeat.
 ATTEMPTS = 3
+# How long the roles are left alone after the warm-up, if one of them may have a timer.
+_SECOND_ROUND_S = 1.6
 _POLLS = "an actor that seemed to poll let the others go first, so not every number of polls was tried"
 _ASSUMED = (
     "an actor's code between two requests runs without a switch",
     "a request is atomic, unless it is SQL that both reads and writes",
+    "a role that serves calls or jobs has no timer, unless one fired twice during the search",
     "after `together`, no order matters for reads, for the test's own threads, or for a service that has a call",
 )
 _ONE_SWITCH = f"a fault needs at most one switch, and no order with another mark than {SLOW}"
@@ -91,6 +103,8 @@ class RaceSource:
         # The trials that passed, with their steps, to show the nearest beside a failure.
         self._passed: list[Trial] = []
         self._timers, self._spent_s = Timers(), 0.0
+        self._sleepers = Sleepers(self._timers.conflicts, of_services=ends_at_failure)
+        self._first_run: list[Choice] = []
         self._has_finished, self.first_round_left = False, 1
         self._last = LastRound(result, progress, options)
         self._assumed: dict[Plan, tuple[Orders, Order]] = {}
@@ -105,6 +119,9 @@ class RaceSource:
         """Learn from a run in the first order that was no trial."""
         self._timers.has_disturbed("", trace)
         self._passed.append(warm_up)
+        self._first_run = trace.choices
+        if not self._single and self._sleepers.may_have_timer(trace):
+            time.sleep(_SECOND_ROUND_S)
 
     def due(self) -> int | None:
         if self.is_done:
@@ -172,7 +189,7 @@ class RaceSource:
         for orders in queues:
             while orders:
                 orders.leave_out(orders.take(), reason)
-        for sentence, effect in self._timers.left_out():
+        for sentence, effect in (*self._timers.left_out(), *(() if reason else self._sleepers.left_out())):
             self._result.account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
         steps = [step for it in self._passed for step in it.steps if not step.is_push]
         for actor in sorted({it.actor for it in steps} - {it.actor for it in steps if it.link}):
@@ -181,7 +198,7 @@ class RaceSource:
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         if not (taken := self._taken or self._assumed.get(plan)):
             return self._repeat(plan)
-        made = self._follow(plan, taken[1].is_followed_by, SAMPLES)
+        made = self._follow(plan, taken[1].is_followed_by, FEW_SAMPLES if plan.assumption else SAMPLES)
         if made.trial.outcome is Outcome.FAIL and _was_held_too_long(made.trace):
             made.trial.outcome = Outcome.NOT_HIT
         return made
@@ -203,9 +220,10 @@ class RaceSource:
         """
         for _ in range(samples if AT_ONCE in plan.order else ATTEMPTS):
             made = self._run(plan)
-            if made.trial.outcome is not Outcome.OK:
+            if made.trial.outcome is not Outcome.OK or made.trace.missed_timer:
                 break
             is_disturbed = plan.point is None and self._timers.has_disturbed(plan.order, made.trace)
+            is_disturbed |= self._sleepers.have_disturbed(made.trace)
             if not (is_disturbed or made.trace.left or AT_ONCE in plan.order) and is_followed(
                 made.trace.choices
             ):
@@ -275,6 +293,14 @@ class RaceSource:
 
     def _learn_order(self, orders: Orders, order: Order, made: Attempt) -> None:
         trial, trace, known = made.trial, made.trace, len(orders)
+        if trace.missed_timer and trial.outcome is Outcome.OK and not self._sleepers.have_come:
+            self._result.account.leave_out(
+                ORDERS, order, "no timer fired", Effect.NONE
+            )  # `_finish` names the gap
+            self._progress.total -= 1
+            return
+        if trial.outcome is Outcome.OK and not orders.fault:
+            self._learn_rare_steps(trace)
         if trial.outcome in (Outcome.FAIL, Outcome.FLAKY):
             reason = ""
         elif trial.outcome is Outcome.NOT_HIT and trial.error:
@@ -290,6 +316,17 @@ class RaceSource:
         self._record(trial)
         if reason:
             orders.leave_out(order, reason, trace.choices)
+
+    def _learn_rare_steps(self, trace: Trace) -> None:
+        """Plan the orders of slow timers, and name what only the warm-up has done."""
+        for sleeper in self._sleepers.to_await(trace):
+            self._orders.await_timer(sleeper.actor, trace.choices[: sleeper.at])
+        for label in only_in_first_run(self._first_run, trace.choices):
+            self._gap(
+                f"only the first run had {label} after a read of its data, so that race was not tried;"
+                " let the scenario reset the data"
+            )
+        self._first_run = []
 
     def _learn_single(self, plan: Plan, trace: Trace) -> None:
         self._has_finished = self._result.is_replay = True

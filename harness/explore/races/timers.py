@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from crosswind.clusters.facts import Facts
 from crosswind.harness.scripted.schedule import NAMES, Choice, Trace
 from crosswind.reports.account import Effect
 
@@ -47,6 +48,13 @@ class Timers:
         self._last = order, kinds
         return not kinds <= self._usual
 
+    def conflicts(self, facts: Facts) -> bool:
+        """Tell whether a request uses data of a function, and one of the two writes it."""
+        places = {(facts["target"], it) for it in facts["touches"]} & self._touched.keys()
+        if not facts["touches"]:  # a script may use any key
+            places = {it for it in self._touched if it[0] == facts["target"]}
+        return any(facts["writes"] or self._touched[it] for it in places)
+
     def left_out(self) -> Iterator[tuple[str, Effect]]:
         """Yield (sentence, effect on coverage) for each background step that did not occur again.
 
@@ -55,10 +63,6 @@ class Timers:
         for kind, choice in self._background.items():
             if kind in self._usual or choice.request is None:
                 continue
-            facts = choice.request.facts
-            places = {(facts["target"], it) for it in facts["touches"]} & self._touched.keys()
-            if not facts["touches"]:  # a script may use any key
-                places = {it for it in self._touched if it[0] == facts["target"]}
-            conflicts = any(facts["writes"] or self._touched[it] for it in places)
+            conflicts = self.conflicts(choice.request.facts)
             said = "did not come again, as from a timer or a first run, so its orders were not tried"
             yield f"{choice.label} of {choice.actor} {said}", Effect.INCOMPLETE if conflicts else Effect.NONE

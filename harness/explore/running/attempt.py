@@ -53,6 +53,7 @@ class Attempt:
     was_hit: whether an earlier fault had hit the cluster. is_crowded: whether other clusters ran at the same time
     has_deviated: whether the run took another course than planned, so that a pass says nothing about the plan
     seconds: its share of the search's time. stall_s: the longest stall of the machine during the attempt, or 0
+    assumption: why the runner has skipped or shortened the trial, which then comes again in the last round
     """
 
     trial: Trial
@@ -66,6 +67,7 @@ class Attempt:
     has_deviated: bool = False
     seconds: float = 0.0
     stall_s: float = 0.0
+    assumption: str = ""
 
     @property
     def needs_another(self) -> bool:

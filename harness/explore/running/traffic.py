@@ -41,6 +41,7 @@ class Traffic:
         self._polls = Polls()
         # A small number for each hash of content. The hash stays out of the report, since it depends on values.
         self._variants: dict[int, int] = {}
+        self._answers: dict[int, int] = {}
 
     def may_find_job(self, tables: Collection[str], since_s: float) -> bool:
         """Tell whether a role that polls has yet to look at these tables, which have last changed at `since_s`."""
@@ -81,6 +82,7 @@ class Traffic:
                 statement=it.statement,
                 server_error=it.server_error,
                 stack=it.stack,
+                answer=self._answers.setdefault(it.answer, len(self._answers)),
             )
             for it in records
         ]

@@ -17,7 +17,7 @@ from crosswind.harness.explore.search.queue import Round
 from crosswind.reports.account import Effect
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.grouping import symptoms_of
-from crosswind.reports.exploration.result import ASSUMED, Exploration, Outcome, Trial
+from crosswind.reports.exploration.result import ASSUMED, WITHOUT_EFFECT, Exploration, Outcome, Trial
 
 
 class LastRound:
@@ -77,6 +77,7 @@ class LastRound:
         is_like = trial.outcome is Outcome.OK or _ending(trial) <= (same or set().union(*similar))
         if trial.outcome in (Outcome.NOT_HIT, Outcome.WAITED):
             is_like = True
+            self._result.account.leave_out(ASSUMED, plan.name, WITHOUT_EFFECT, Effect.NONE)
         else:
             self._result.account.tried(ASSUMED, plan.name)
             if differs or not is_like:

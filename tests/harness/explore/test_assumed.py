@@ -14,14 +14,17 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import crosswind
+from crosswind.harness.explore.faults.later import LaterExchanges
+from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.running.attempt import Plan
 from crosswind.harness.explore.search import stopping
 from crosswind.harness.explore.search.assumed import LastRound
 from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.reports.account import Account
 from crosswind.reports.exploration import text
-from crosswind.reports.exploration.result import ASSUMED, Exploration, Outcome, Point, Trial
+from crosswind.reports.exploration.result import ASSUMED, Exploration, Message, Outcome, Point, Trial
 
 twins = pytest.mark.parametrize(
     "is_correct", [pytest.param(False, marks=pytest.mark.slow), pytest.param(True, marks=pytest.mark.long)]
@@ -228,3 +231,130 @@ def test_a_time_limit_within_the_last_round_leaves_no_gap():
 
     assert not failures(scenario, time_limit_s=15)
     assert len(clusters) == 2
+
+
+def updates(*statements):
+    return [
+        Message(0, "api", "db", "request", "UPDATE bills", at, "postgres", False, None, statement=it)
+        for at, it in enumerate(statements)
+    ]
+
+
+def test_a_long_series_is_tried_from_both_ends():
+    points = Selection("lose-request", "", "", 5, "").plan([updates(*"x" * 16)] * 2, (), account := Account())
+    assert [it.nth for it in points] == [1, 2, 3, 15, 16]
+    assert any("repeats=5" in it for it in account.gaps())
+
+
+@pytest.mark.parametrize("statement", ["SET n = ?", "SET n = n + ?"])
+def test_another_statement_under_a_known_name_is_a_gap(statement):
+    usual, selection = updates("SET n = ?"), Selection("lose-request", "", "", 10, "")
+    LaterExchanges(usual, [usual] * 2, (), []).join(updates(statement), selection, (), account := Account())
+    assert ["another statement" in it for it in account.gaps()] == ([True] if "+" in statement else [])
+
+
+def unhurried(kind, version):
+    command = ["{python}", "{here}/unhurried.py", kind, version, "{db}"]
+    if kind in ("thread", "votes"):
+        return {"db": crosswind.Redis(), "api": crosswind.Program([*command, "{listen}"], port=8000)}
+    return {"db": crosswind.Redis(), "worker": crosswind.Program(command, ready="ready")}
+
+
+def reserve(app, key):
+    with connect(app) as db:
+        app.together(lambda: db.hset("stock", mapping={"ordered": key, "reserved": key}))
+    assert not connect(app, direct=True).exists("alarm")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["worker", "between-jobs", "thread"])
+def test_an_order_waits_for_a_slow_timer(kind):
+    [name] = failures(reserve, "race", unhurried(kind, "broken"), switches=1)
+    assert ":2 A:1" in name
+
+
+@pytest.mark.long
+def test_a_correct_slow_timer_passes():
+    assert not failures(reserve, "race", unhurried("worker", "correct"), switches=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("table", ["stock", "other"])
+@pytest.mark.filterwarnings("ignore::crosswind.IncompleteExploration")
+def test_a_rare_timer_is_a_gap_if_it_uses_the_same_data(table):
+    def scenario(app, key):
+        app.together(*[lambda: [connect(app).hset(table, it, 1) for it in "ab"]] * 2)
+
+    gaps = crosswind.explore(unhurried("rare", "broken"), scenario, "race", switches=1).gaps
+    assert ["let its timer fire more often" in it for it in gaps] == ([True] if table == "stock" else [])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["broken", "correct"])
+def test_only_one_call_on_a_link_has_a_timeout(version):
+    def vote(app, key):
+        urlopen(f"http://{app.address('api')}/votes", b"").close()
+
+    found = failures(vote, "hang", unhurried("votes", version), judge=True, late_s=2)
+    assert found == (["hang api -> db: INCRBY -> ok"] if version == "broken" else [])
+
+
+@pytest.mark.slow
+def test_a_race_of_the_first_run_is_a_gap():
+    def scenario(app, key):
+        def salt():
+            with connect(app) as db:
+                db.exists("salt") or db.set("salt", crosswind.new_key())
+                return db.get("salt")
+
+        assert len({*app.together(salt, salt)}) == 1
+
+    with pytest.warns(crosswind.IncompleteExploration):
+        [gap] = crosswind.explore({"db": crosswind.Redis()}, scenario, "race", switches=1, watch_s=0.02).gaps
+    assert "only the first run had SET" in gap
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("lock", ["", "FOR UPDATE"])
+def test_a_trigger_makes_a_plain_write_read(lock):
+    def scenario(app, key):
+        def run(statement):
+            with psycopg.connect(f"postgresql://postgres@{app.address('db')}", autocommit=True) as db:
+                return db.execute(statement).rowcount
+
+        run(
+            "DROP TABLE IF EXISTS hits, total; CREATE TABLE hits (n int); CREATE TABLE total AS SELECT 0 AS n;"
+            " CREATE OR REPLACE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE was int; BEGIN"
+            f" SELECT n INTO was FROM total {lock}; PERFORM pg_sleep(0.02); UPDATE total SET n = was + 1; RETURN NULL;"
+            " END $$; CREATE TRIGGER tally AFTER INSERT ON hits EXECUTE FUNCTION tally()"
+        )
+        app.together(*[lambda: [run("INSERT INTO hits VALUES (1)"), run("SELECT FROM total")]] * 2)
+        assert run("SELECT FROM total WHERE n = 2")
+
+    found = failures(scenario, "race", {"db": crosswind.Postgres(fsync="off")}, switches=1)
+    assert ["&" in it for it in found] == ([] if lock else [True])
+
+
+@twins
+@pytest.mark.filterwarnings("ignore::crosswind.IncompleteExploration")
+def test_the_last_call_of_a_wait_loop_that_may_write(is_correct):
+    lengths, verb = itertools.cycle([4, 7, 5]), "SET" if is_correct else "INCRBY"
+    script = (
+        "if redis.call('DECR', 'left') > 0 then return 'pending' end"
+        f" redis.call('{verb}', KEYS[1], 1) return 'cleared'"
+    )
+
+    def top_up(app, key):
+        with connect(app) as db, connect(app, direct=True) as direct:
+            direct.set("left", next(lengths))
+            while retried(db.eval, script, 1, key) == b"pending":
+                pass
+            assert direct.get(key) == b"1"
+
+    try:
+        result = crosswind.explore(
+            {"db": crosswind.Redis()}, top_up, "lose-reply", only="new answer", watch_s=0.02
+        )
+    except crosswind.ExplorationFailed as error:
+        result = error.result
+    assert [it.outcome for it in result.trials] == [Outcome.OK if is_correct else Outcome.FAIL]

@@ -225,6 +225,8 @@ def test_a_poll_that_was_cut_off_is_a_gap():
     ("text", "is_own"),
     [
         (b"SELECT shop.redeem($1)", True),
+        (b"SELECT gen_invoice_number()", True),
+        (b"SELECT gen_random_uuid(), to_char(clock_timestamp(), 'YY')", False),
         (b"insert into bills values (1, next_number())", True),
         (b"INSERT INTO shop.bills(id, at) VALUES(nextval('s'), now()) ON CONFLICT(id) DO NOTHING", False),
         (b"SELECT pg_advisory_lock(hashtext($1::varchar(9))), count(*) FROM bills", False),

@@ -1,0 +1,64 @@
+"""Remembers the requests that nodes send by themselves, as from a timer, and not for a call or a job."""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, NamedTuple
+
+from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
+from crosswind.clusters.proxies.lock_waits import may_block
+
+if TYPE_CHECKING:
+    from crosswind.clusters.proxies.taps import Tap
+
+# How many requests of a node are kept, and how many bytes tell two apart. In Redis these include the key.
+_KEPT, _HEAD_BYTES = 30, 48
+
+
+class Sent(NamedTuple):
+    """The latest of some similar requests, with the times of the first and the latest."""
+
+    tap: Tap
+    exchange: Exchange
+    first_s: float
+    last_s: float
+
+
+class Unasked:
+    """The latest requests of each node that no call, job or pushed message explains."""
+
+    def __init__(self) -> None:
+        self._sent: dict[str, dict[object, Sent]] = defaultdict(dict)
+        self._has_job: set[str] = set()
+
+    def __iter__(self) -> Iterator[Sent]:
+        return (it for sent in self._sent.values() for it in sent.values())
+
+    def see(self, tap: Tap, piece: Piece, taps: Iterable[Tap]) -> None:
+        """Note a request or a reply. taps: all open connections"""
+        exchange, (node, server) = piece.exchange, tap.link
+        if exchange.routine:
+            return
+        if exchange.outcome == "pushed" or may_block(exchange):
+            if exchange.outcome in ("pushed", "ok"):
+                self._has_job.add(node)
+                self._sent.pop(node, None)
+            elif exchange.outcome:
+                self._has_job.discard(node)
+            return
+        if piece.side == "reply" or node in self._has_job:
+            return
+        if any(it.link[1] == node and it.asked and not it.asked.outcome for it in taps):
+            return
+        head = exchange.request[:_HEAD_BYTES] if exchange.protocol == "redis" else b""
+        sent, key, now_s = (
+            self._sent[node],
+            (server, exchange.title, exchange.statement, head),
+            time.monotonic(),
+        )
+        earlier = sent.pop(key, None)
+        sent[key] = Sent(tap, exchange, earlier.first_s if earlier else now_s, now_s)
+        if len(sent) > _KEPT:
+            del sent[next(iter(sent))]

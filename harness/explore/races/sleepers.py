@@ -1,0 +1,91 @@
+"""Finds the timers that use the functions' data, but fire too rarely to have a step ready in each order.
+
+Such a timer gets orders of its own, which begin by waiting for it. The other orders do not wait.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+
+from crosswind.clusters.facts import Facts
+from crosswind.harness.scripted.schedule import NAMES, PATIENCE_S, TIMER_S, Sleeper, Trace
+from crosswind.reports.account import Effect
+
+# The server, the label and the statement of a request.
+_Kind = tuple[str, str, str]
+
+
+class Sleepers:
+    """Decides which timers to wait for.
+
+    conflicts: tells whether a request conflicts with a step of a function
+    of_services: whether the timers of roles with a port count too
+    """
+
+    def __init__(self, conflicts: Callable[[Facts], bool], *, of_services: bool) -> None:
+        self._conflicts, self._of_services = conflicts, of_services
+        self._runs, self._asleep, self._stepped = 0, Counter[str](), Counter[_Kind]()
+        self._wanted: dict[_Kind, Sleeper] = {}
+        # The requests that came in an order that waited, and the actors that have such orders in a call of `together`.
+        self._came: set[_Kind] = set()
+        self._awaited: set[tuple[str, int]] = set()
+
+    @property
+    def have_come(self) -> bool:
+        return bool(self._came)
+
+    def may_have_timer(self, warm_up: Trace) -> bool:
+        """Tell whether a role without a step has used the data at its start, which may be a timer's first round."""
+        actors = {it.actor for it in warm_up.choices}
+        return any(it.actor not in actors and self._conflicts(it.facts) for it in warm_up.sleepers)
+
+    def have_disturbed(self, trace: Trace) -> bool:
+        """Tell whether a timer has fired by chance in an order that did not wait for it."""
+        return not _awaits_timer(trace) and not self._came.isdisjoint(_own_steps(trace))
+
+    def to_await(self, trace: Trace) -> Iterator[Sleeper]:
+        """Record a run, and yield the timers that get orders from now on."""
+        if _awaits_timer(trace):
+            self._came |= _own_steps(trace) & self._wanted.keys()
+            return
+        self._runs += 1
+        self._asleep.update({it.actor for it in trace.sleepers})
+        self._stepped.update(_own_steps(trace))
+        for it in filter(self._is_timer, trace.sleepers):
+            self._wanted.setdefault(_kind(it.facts), it)
+            if it.facts["age_s"] < TIMER_S and (it.actor, it.call) not in self._awaited:
+                self._awaited.add((it.actor, it.call))
+                yield it
+
+    def _is_timer(self, it: Sleeper) -> bool:
+        # On a busy machine, a quick timer is late now and then.
+        if 4 * self._asleep[it.actor] < self._runs or not self._conflicts(it.facts):
+            return False
+        recurs = bool(it.facts["span_s"] > PATIENCE_S)
+        if it.is_worker:
+            return recurs or not it.facts["awaits_work"]
+        # What a service sends in every run is the work after its answer.
+        return self._of_services and recurs and self._stepped[_kind(it.facts)] < self._runs
+
+    def left_out(self) -> Iterator[tuple[str, Effect]]:
+        """Yield (sentence, effect on coverage) for each timer that no order has met."""
+        met = {self._wanted[it].actor for it in self._came}
+        for it in (it for it in self._wanted.values() if it.actor not in met):
+            sentence = (
+                f"{it.actor} uses the same data by itself, but did not within {TIMER_S:g} s, so its orders were not"
+                " tried; let its timer fire more often"
+            )
+            yield sentence, Effect.INCOMPLETE if it.is_worker else Effect.NONE
+
+
+def _awaits_timer(trace: Trace) -> bool:
+    return any(it.awaits_timer for it in trace.choices)
+
+
+def _own_steps(trace: Trace) -> set[_Kind]:
+    return {_kind(it.request.facts) for it in trace.choices if it.request and it.actor not in {*NAMES}}
+
+
+def _kind(facts: Facts) -> _Kind:
+    return facts["target"], facts["label"], facts["statement"]

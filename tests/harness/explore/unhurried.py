@@ -1,0 +1,51 @@
+"""Programs with slow timers and timeouts: KIND VERSION REDIS [ADDRESS]"""
+
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+
+def connect(timeout_s=None):
+    return redis.Redis(
+        *server.split(":"),
+        protocol=2,
+        driver_info=None,
+        socket_timeout=timeout_s,
+        retry=Retry(NoBackoff(), 0),
+    )
+
+
+def count_stock():
+    while True:
+        db.hget("stock", "closed")
+        names = "ordered", "reserved"
+        if len({*(db.hmget("stock", names) if is_correct else (db.hget("stock", it) for it in names))}) > 1:
+            db.set("alarm", 1)
+        print("ready", flush=True)
+        db.brpop("jobs", 0.8) if kind == "between-jobs" else time.sleep(600 if kind == "rare" else 0.8)
+
+
+class Votes(BaseHTTPRequestHandler):
+    def do_POST(self):
+        db.sadd("voters", "ann")
+        write = hasty.set if is_correct else hasty.incr
+        try:
+            write("votes", 1)
+        except redis.TimeoutError:
+            write("votes", 1)
+        self.send_response(204)
+        self.end_headers()
+
+
+if __name__ == "__main__":
+    kind, version, server, *listen = sys.argv[1:]
+    db, hasty, is_correct = connect(), connect(1), version == "correct"
+    if kind != "votes":
+        threading.Thread(target=count_stock).start()
+    for host, port in (it.split(":") for it in listen):
+        ThreadingHTTPServer((host, int(port)), Votes).serve_forever()
