@@ -36,6 +36,9 @@ _REPEATS = 25
 _REPEATING_S = 20.0
 # How often a trial is made anew, because its control has failed or has shown more that varies.
 MOST_ATTEMPTS = 10
+_NO_TIMEOUT = (
+    "another request has kept waiting on this link, so this one is assumed to have no timeout either"
+)
 UNSTEADY = "each run without faults differs in a new way; name what timers write in `ignore`"
 
 
@@ -50,6 +53,8 @@ class CaseRunner:
         self._is_repeating = False
         # Whether the application was brought back just before the trial, which therefore counts in any case.
         self._is_fresh = False
+        # Whether the trial may rely on how the caller has handled another silence on its link.
+        self._may_assume = False
         self._faulted: list[Message] = []
         self._replies: dict[int, Reply] = {}
 
@@ -86,8 +91,10 @@ class CaseRunner:
             return Attempt(trial, trace=self._trace)
         earlier = plan.repeats.finding if plan.repeats else None
         self._is_repeating = bool(self.rig.options.trial or (earlier and earlier.rule is Rule.ALIVE))
+        last = plan.point.faults[-1]
+        self._may_assume = last.fault in SILENCES and last.link in self.rig.patient and not plan.assumption
         trial = self._with_fault(plan.point)
-        return Attempt(trial, self._faulted)
+        return Attempt(trial, self._faulted, assumption=_NO_TIMEOUT if self._may_assume else "")
 
     def _with_fault(self, point: Point) -> Trial:
         until_s, count = time.monotonic() + _REPEATING_S, 0
@@ -184,7 +191,7 @@ class CaseRunner:
     def _under_fault(self, point: Point, trial: Trial) -> Finding | None:
         bench, expected, link = self.bench, self.expected, point.faults[-1].link
         is_silence = point.faults[-1].fault in SILENCES
-        if is_silence and (self.number, link) in self.rig.probed:
+        if self._may_assume and (self.number, link) in self.rig.probed:
             trial.outcome = Outcome.WAITED
             return None
         judge = UnderFault(bench, expected, point)
@@ -253,7 +260,7 @@ class CaseRunner:
         until_s = time.monotonic() + self.rig.patience_s + self._soon_s
         while not fault.hit and time.monotonic() < until_s:
             time.sleep(0.01)
-        until_s = time.monotonic() + (0.1 if link in self.rig.patient else self.cluster.late_s)
+        until_s = time.monotonic() + (0.1 if self._may_assume else self.cluster.late_s)
         while fault.hit and fault.is_silent():
             if time.monotonic() >= until_s:
                 self.rig.patient.add(link)
