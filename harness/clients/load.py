@@ -38,7 +38,7 @@ COMMANDS_EVERY_S = 0.5  # of the workload that runs beside another
 # At full speed, new connections would use up the host's ports.
 CATCH_UP_S = 0.05
 RECONNECT_S = 0.02
-# So many clients hurry around a fault; more would mostly conflict. They look so often whether it is time.
+# So many clients hurry around a fault, or one for each key; more would mostly conflict. They poll so often.
 RUSHING, RUSH_POLL_S = 4, 0.05
 
 
@@ -273,7 +273,8 @@ class Load:
         now_s, meter = self._now_s, self.meter if is_load else None
         due = now_s() + pace.random() * mean_s
         process = slot.number
-        may_rush = self.workload.name == self.plan.rushing and slot in self._slots[:RUSHING]
+        rushing = self._slots[: max(RUSHING, self.plan.keys or 0)]
+        may_rush = self.workload.name == self.plan.rushing and slot in rushing
         while not stop.is_set():
             client = await self._open(slot, process)
             if client is None:

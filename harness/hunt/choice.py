@@ -25,7 +25,7 @@ from crosswind.nemesis import NEMESES, does_of
 from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.operator.maintenance import Maintenance
-from crosswind.nemesis.pairs import Pair, kinds_in
+from crosswind.nemesis.pairs import DURING, OTHERS, Pair, kinds_in
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
@@ -34,6 +34,7 @@ from crosswind.reports.hunt.journal import (
     LONG_FAULTS,
     MANY_KEYS,
     QUIET_TIME,
+    SPREAD_KEYS,
     Mix,
     Outcome,
 )
@@ -74,6 +75,8 @@ KIN = 0.3
 JITTER = 0.1
 # The shares of the runs, once each fault has had a turn.
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
+# On shards, one in so many runs of pairs only crashes nodes amid commits.
+IN_DOUBT_EVERY = 4
 # What was not tried yet goes first, up to so many times.
 ASKED_TRIES = 3
 # The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
@@ -297,6 +300,8 @@ class Chooser:
             return ["deep"]
         if self._pair_chooser.has_asked_due and not any(map(self._space.is_asked, due)):
             return ["pairs", "broad", "deep"]
+        if self._space.is_sharded and not begun["pairs"] and not self._owes_faults:
+            return ["pairs", "broad", "deep"]
         if not due:
             # A single fault has only the pair with itself, which must not fill the hunt.
             kinds = {it for it, _ in possible if it != NO_FAULT and self._harms[it] not in self._masking}
@@ -379,10 +384,16 @@ class Chooser:
             if (fit := [it for it in pairs if {(it.first, nodes), (it.second, nodes)} <= usable])
             and 3 * self._turn_s(nodes) <= most_s
         }
+        # Pairs on one node are quick, but say less than a fault that no cluster has met yet.
+        has_due = any(nodes > 1 and self._is_due(fault) for fault, nodes in self._mixable(possible))
+        if has_due and not self._pair_chooser.has_asked_due:
+            fitting.pop(1, None)
         if not fitting:
             return None
         nodes = self._nodes(rng, "pairs", fitting)
         room_s, turns, round_s = self._room_s(nodes, most_s), list[str](), 0.0
+        if in_doubt := self._in_doubt_mix(fitting[nodes], nodes, room_s):
+            return in_doubt
         weights = {
             fault: self._fault_weight(fault, nodes)
             * (USUAL if self._is_due(fault) else 1)
@@ -405,6 +416,23 @@ class Chooser:
         faults, length_s = kinds_in(turns), self._length_of_turns_s(round_s, room_s)
         return Mix(
             self._shared(rng, faults, nodes), faults, nodes, 1, length_s, AUTO_RATE, CLIENTS, turns=(*turns,)
+        )
+
+    def _in_doubt_mix(self, pairs: Sequence[Pair], nodes: int, room_s: float) -> Mix | None:
+        """Return a run that again and again kills one shard and then another, or None if it is not due.
+
+        All clients commit on keys that seldom conflict, so the first kill leaves several transactions in doubt.
+        The second hits a node that must remember their outcome.
+        """
+        space, pair = self._space, Pair(Kill.name, Kill.name, DURING, OTHERS)
+        is_due = self._begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due
+        if not (space.is_sharded and is_due and pair in pairs):
+            return None
+        if not (workload := self._with_transactions([], [Kill.name], nodes)):
+            return None
+        length_s, keys = self._length_of_turns_s(room_s, room_s), SPREAD_KEYS if has_keys(workload) else None
+        return Mix(
+            workload, (Kill.name,), nodes, 1, length_s, AUTO_RATE, CLIENTS, keys=keys, turns=(str(pair),)
         )
 
     def _broad_mix(self, rng: Random, possible: Sequence[tuple[str, int]], most_s: float) -> Mix | None:
@@ -455,8 +483,8 @@ class Chooser:
         if faults[0] in favoured:  # the likeliest fault should not wait for it
             faults[:2] = reversed(faults[:2])
         # Slow links stretch the phases of a commit across shards, and cost little time.
-        is_sharded = self._space.transactional and not self._space.system.has_replicas
-        if is_sharded and Latency.name in costs and not self._spoiled[Latency.name] and not self._owes_faults:
+        has_latency = Latency.name in costs and not self._spoiled[Latency.name]
+        if self._space.is_sharded and has_latency and not self._owes_faults:
             faults = [*dict.fromkeys([Latency.name, *faults])]
         faults.sort(key=lambda fault: does_of(fault).opt_in)  # their damage stays
         while not self._workloads(faults, nodes):
@@ -505,6 +533,8 @@ class Chooser:
 
         Use the first variation that still has to be tried and fits the run. If there is none, choose at random.
         """
+        if mix.keys:
+            return mix
         keyed = {it: n for it, n in self._workloads(mix.nemeses, mix.nodes).items() if has_keys(it)}
         takes_keys = keyed and (mix.back_to_back or mix.nemeses == CALM) and self._space.has_worked
         # A fault's first turn is for the workloads that suit it.

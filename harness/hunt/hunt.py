@@ -191,7 +191,8 @@ class Hunt:
             directory, self.options, self.outcomes, offered, space.left_out, self.spent_s, complete, account
         )
         warnings = dict.fromkeys(warning for it in self.outcomes for warning in it.misspelled)
-        summary = replace(summary, warnings=[*warnings, *self._notes, *filter(None, [summary.overrun])])
+        delays = filter(None, [summary.overrun, summary.stalls])
+        summary = replace(summary, warnings=[*warnings, *self._notes, *delays])
         with self._saving():
             RunDirectory(directory).write_report(page(summary))
         return replace(summary, unsaved=self.unsaved)

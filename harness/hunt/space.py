@@ -215,6 +215,11 @@ class Space:
         """Return the workloads with transactions over several keys. Those that show the most come first."""
         return [it for it in MULTI_KEY if it in self.workloads]
 
+    @property
+    def is_sharded(self) -> bool:
+        """Return whether transactions commit across nodes that have no replicas."""
+        return bool(self.transactional) and not self.system.has_replicas and max(self.nodes) > 1
+
     @cached_property
     def has_background(self) -> bool:
         """Return whether maintenance can run in the background of other faults."""

@@ -114,6 +114,7 @@ class BackToBack(Injector):
         self._failover_s = plan.pace * FAILOVER_S / 2
         self._patience_s = 2 * self._failover_s + SLACK_S  # votes may split
         self._rushes = bool(plan.rushing)
+        self._has_background = plan.background_maintenance
         self._has_replicas = plan.subject.has_replicas
         self._visits: Counter[tuple[str, str]] = Counter()  # {(pair, node): how often it was chosen}
         self._series: dict[str, Iterator[Step]] = {}
@@ -331,6 +332,11 @@ class BackToBack(Injector):
         stays_wide = (follows.on, step.target) == (SAME, "all") and step.nemesis not in self._adaptive
         if stays_wide and not is_fragile(self._nemesis(first.nemesis), fault):
             node = ""
+        if self._has_background and self._away and follows.on == OTHERS and declared(fault).restarts:
+            # A checkpoint must keep what this node still owes to the one that is away.
+            self.next_to_restart = node
+            await until(lambda: not self.next_to_restart, SLACK_S, POLL_S)
+            self.next_to_restart = ""
         async with self._active(turn, approach_s, node, leads=leads):
             pass
         # Its node is to work under the first half too.

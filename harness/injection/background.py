@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
+from collections.abc import Iterable
 from random import Random
 from typing import Any, cast
 
@@ -52,6 +53,7 @@ class Background:
         names = deque(self._rng.sample([*self.facts], len(self.facts)))
         await self._wait(now_s(), stop)
         while names and not stop.is_set():
+            await self._before_restart(names)
             name = names.popleft()
             leader = await self._cluster.leader() if "leader" in self._cluster.actions()[name][1] else None
             began_s = now_s()
@@ -62,18 +64,28 @@ class Background:
             if 2 * deposed[name] <= self.facts[name]["tried"]:
                 names.append(name)
 
+    async def _before_restart(self, names: Iterable[str]) -> None:
+        """Run each action for single nodes on the node that a fault is about to restart, while that fault waits."""
+        for name in names:
+            node = self._injector.next_to_restart
+            if node and "node" in self._cluster.actions()[name][1] and not self._injector.needs_quiet:
+                await self._act(name, node)
+        self._injector.next_to_restart = ""
+
     async def _wait(self, due_s: float, stop: asyncio.Event) -> None:
         """Wait for the time, and until clients are served again, unless a fault may be what keeps them waiting."""
 
         def is_due() -> bool:
             serves = self._recorder.counts["ok"] > self._served or bool(self._recorder.faults)
-            return stop.is_set() or (now_s() >= due_s and serves and not self._injector.needs_quiet)
+            is_time = now_s() >= due_s or bool(self._injector.next_to_restart)
+            return stop.is_set() or (is_time and serves and not self._injector.needs_quiet)
 
         await until(is_due, float("inf"), POLL_S)
 
-    async def _act(self, name: str) -> bool:
+    async def _act(self, name: str, node: str = "") -> bool:
         options = {"action": name, "pick": draw_pick(self._rng), "seed": self._rng.randrange(2**32)}
-        step, facts = Step(BACKGROUND, 0.0, Maintenance.name, "inject", "one", options), self.facts[name]
+        step = Step(BACKGROUND, 0.0, Maintenance.name, "inject", "one", options, aim=node)
+        facts = self.facts[name]
         facts["tried"] += 1
         facts["spans_ns"].append(span := [self._recorder.now_ns(), None])
         await self._nemesis.inject(self._cluster, step)

@@ -34,6 +34,8 @@ SHAPE_FIELDS = {
     LONG_FAULTS: "stretch",
     BACKGROUND: "background_maintenance",
 }
+# On so many keys, transactions seldom conflict, and yet each key is soon used again. Only more count as many keys.
+SPREAD_KEYS = 32
 
 
 class Options(Struct, frozen=True, tag="options"):
@@ -100,7 +102,7 @@ class Mix(Struct, frozen=True):
     def shapes(self) -> tuple[str, ...]:
         """Return how the run differs from a default run, such as by many keys or long faults."""
         has = {
-            MANY_KEYS: (self.keys or 0) > 1,
+            MANY_KEYS: (self.keys or 0) > SPREAD_KEYS,
             HOT_KEY: self.keys == 1,
             LARGE_VALUES: self.value_bytes > 0,
             QUIET_TIME: self.quiet_s > 0,

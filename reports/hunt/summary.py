@@ -115,11 +115,22 @@ class Summary:
         if self.spent_s <= LATE * limit_s:
             return ""
         late = [f"run {it.attempt.number}" for it in self.outcomes if it.at_s > limit_s] or ["the last run"]
-        stall_s = max((it.stall_s for it in self.outcomes), default=0)
         return (
             f"the hunt took {self.spent_s - limit_s:.0f} s more than its limit, since {listed(late)}"
             " still had to heal faults, stop nodes and be judged"
-        ) + (f"; the machine stalled for up to {stall_s:.1f} s" if stall_s else "")
+        )
+
+    @property
+    def stalls(self) -> str:
+        """Say how long the machine kept the runs waiting; "" if it did not."""
+        stalled = [it for it in self.outcomes if it.stall_s]
+        if not stalled:
+            return ""
+        return (
+            f"the machine stalled {len(stalled)} of {count(len(self.outcomes), 'run')}, for"
+            f" {sum(it.stall_s for it in stalled):.0f} s in all, so the hunt tried less;"
+            " stop other work, or raise --time-limit"
+        )
 
     @property
     def blockers(self) -> list[str]:
