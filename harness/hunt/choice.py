@@ -298,10 +298,11 @@ class Chooser:
         due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
         if self._owed_alone(possible):
             return ["deep"]
-        if self._pair_chooser.has_asked_due and not any(map(self._space.is_asked, due)):
+        pairs_lead = self._pair_chooser.has_asked_due or (self._space.is_sharded and not begun["pairs"])
+        if pairs_lead and not any(map(self._space.is_asked, due)):
             return ["pairs", "broad", "deep"]
-        if self._space.is_sharded and not begun["pairs"] and not self._owes_faults:
-            return ["pairs", "broad", "deep"]
+        if self._space.is_sharded and begun["pairs"]:  # that first run had only one pair
+            begun["pairs"] -= 1
         if not due:
             # A single fault has only the pair with itself, which must not fill the hunt.
             kinds = {it for it, _ in possible if it != NO_FAULT and self._harms[it] not in self._masking}
@@ -419,10 +420,10 @@ class Chooser:
         )
 
     def _in_doubt_mix(self, pairs: Sequence[Pair], nodes: int, room_s: float) -> Mix | None:
-        """Return a run that again and again kills one shard and then another, or None if it is not due.
+        """Return a run that again and again kills one shard and then the others, or None if it is not due.
 
         All clients commit on keys that seldom conflict, so the first kill leaves several transactions in doubt.
-        The second hits a node that must remember their outcome.
+        The second hits the nodes that must remember their outcome.
         """
         space, pair = self._space, Pair(Kill.name, Kill.name, DURING, OTHERS)
         is_due = self._begun("pairs") % IN_DOUBT_EVERY == 0 and not self._pair_chooser.has_asked_due

@@ -49,6 +49,7 @@ from crosswind.nemesis.pairs import (
     wants_leader,
     ways,
 )
+from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.schedule import Schedule
 from crosswind.nemesis.states import POLL_S
 from crosswind.nemesis.targets import aimed_at
@@ -234,6 +235,8 @@ class BackToBack(Injector):
         steps = [replace(half.inject, number=next(self._numbers)) for half in halves]
         if pair is not None:
             steps[1] = replace(steps[1], follows=Follows(steps[0].number, way.when, way.on))
+            if self._ends_all_shards(*steps):
+                steps[1] = replace(steps[1], target="all")
         return [replace(half, inject=step) for half, step in zip(halves, steps, strict=True)]
 
     def _is_own(self, word: str) -> bool:
@@ -329,20 +332,27 @@ class BackToBack(Injector):
         made = {"first": first.number, "second": step.number, "when": follows.when, "on": follows.on}
         self._pairs.append({"name": name, "node": node, **made})
         # A fault of all nodes hits that one too, and some losses show only if no node is spared.
-        stays_wide = (follows.on, step.target) == (SAME, "all") and step.nemesis not in self._adaptive
+        may_be_wide = follows.on == SAME or self._ends_all_shards(first, step)
+        stays_wide = may_be_wide and step.target == "all" and step.nemesis not in self._adaptive
         if stays_wide and not is_fragile(self._nemesis(first.nemesis), fault):
             node = ""
         if self._has_background and self._away and follows.on == OTHERS and declared(fault).restarts:
-            # A checkpoint must keep what this node still owes to the one that is away.
-            self.next_to_restart = node
+            # A checkpoint must keep what a node still owes to the one that is away.
+            self.next_to_restart = [node] if node else among
             await until(lambda: not self.next_to_restart, SLACK_S, POLL_S)
-            self.next_to_restart = ""
+            self.next_to_restart = ()
         async with self._active(turn, approach_s, node, leads=leads):
             pass
         # Its node is to work under the first half too.
         if follows.when == DURING and takes_away(declared(fault)):
             within_s = self._failover_s + SLACK_S if self._has_replicas else 0.0
-            await asyncio.gather(self._serves(within_s), asyncio.sleep(SLACK_S))
+            least_s = CALM_S if self._ends_all_shards(first, step) else SLACK_S
+            await asyncio.gather(self._serves(within_s), asyncio.sleep(least_s))
+
+    def _ends_all_shards(self, first: Step, second: Step) -> bool:
+        """Return whether a pair kills all other shards while one is dead. Any of them may coordinate its commits."""
+        is_during = second.follows is not None and second.follows.when == DURING
+        return not self._has_replicas and is_during and first.nemesis == second.nemesis == Kill.name
 
     async def _is_done_or_hindered(self, first: Step, second: asyncio.Task[None]) -> None:
         """Wait until the second fault of a pair has ended, or until the first fault seems to block it.
@@ -459,7 +469,9 @@ class BackToBack(Injector):
                     await self._is_led(self._away)
                     await self._serves(math.inf)
         effect_s = now_s() if hit else since_s
-        until_s = min(since_s + most_s, max(since_s + least_s, effect_s + LINGER_S))
+        is_all_away = not self._has_replicas and hit < self._away == {*self._cluster.nodes}
+        linger_s = 0.0 if is_all_away else LINGER_S
+        until_s = min(since_s + most_s, max(since_s + least_s, effect_s + linger_s))
         await asyncio.sleep(max(0.0, until_s - now_s()))
 
 

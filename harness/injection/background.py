@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter, deque
 from collections.abc import Iterable
+from itertools import product
 from random import Random
 from typing import Any, cast
 
@@ -65,12 +66,12 @@ class Background:
                 names.append(name)
 
     async def _before_restart(self, names: Iterable[str]) -> None:
-        """Run each action for single nodes on the node that a fault is about to restart, while that fault waits."""
-        for name in names:
-            node = self._injector.next_to_restart
-            if node and "node" in self._cluster.actions()[name][1] and not self._injector.needs_quiet:
+        """Run each action for single nodes on the nodes that a fault is about to restart, while that fault waits."""
+        injector, actions = self._injector, self._cluster.actions()
+        for name, node in product(names, injector.next_to_restart):
+            if "node" in actions[name][1] and injector.next_to_restart and not injector.needs_quiet:
                 await self._act(name, node)
-        self._injector.next_to_restart = ""
+        injector.next_to_restart = ()
 
     async def _wait(self, due_s: float, stop: asyncio.Event) -> None:
         """Wait for the time, and until clients are served again, unless a fault may be what keeps them waiting."""

@@ -87,7 +87,7 @@ class Injector:
         self.stuck = False
         self.late_s = 0.0
         self.left_out: list[int] = []
-        self.next_to_restart = ""  # a node that background maintenance is to visit first
+        self.next_to_restart: Sequence[str] = ()  # the nodes that background maintenance is to visit first
 
     @property
     def now(self) -> list[str]:

@@ -499,3 +499,22 @@ def test_only_a_hunt_that_has_used_its_time_advises_more_and_an_overrun_has_a_re
     early, punctual, late = (replace(summary, spent_s=it) for it in (9, 20, 27))
     assert "--time-limit" in punctual.conclusion[1] and "--time-limit" not in early.conclusion[1]
     assert not punctual.overrun and "7 s more than its limit, since" in late.overrun
+
+
+def test_the_first_faults_on_shards_are_kills_amid_many_commits():
+    _, first, second, third, *_ = mixes(hunted(correct, system=SHARDED, time_s=120))
+    assert (first.workload, first.turns) == ("txn", ("kill-during-kill@others",))
+    assert first.keys > first.concurrency and first.shapes == ("background maintenance",)
+    assert second.back_to_back and len(third.turns) > 1
+    spared = mixes(hunted(correct, system=SHARDED, time_s=60, without=("kill",)))
+    assert not any("kill" in it.nemeses for it in spared)
+
+
+def test_a_slow_hunt_tries_further_faults_before_pairs_on_one_node_and_names_its_stalls():
+    def slow(attempt, schedule):
+        return schedule and Outcome(attempt, "yes", faults=1, effective=attempt.mix.nemeses[:1], stall_s=4)
+
+    summary = hunted(slow, time_s=32)
+    assert len(mixes(summary)) > 2 and not any(it.turns and it.nodes == 1 for it in mixes(summary))
+    assert "the machine stalled" in text(summary)
+    assert "stalled" not in text(hunted(correct, time_s=20))

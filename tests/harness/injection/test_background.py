@@ -62,3 +62,13 @@ def test_transactions_commit_between_faults():
     commits_ns = [op.time_ns for op in history.ops if (op.type, op.f) == ("ok", "bank/transfer")]
     gaps = pairwise(history.faults())
     assert median(sum(one.healed_ns < it < two.inject_ns for it in commits_ns) for one, two in gaps) >= 5
+
+
+@pytest.mark.long
+def test_coordinators_checkpoint_and_restart_while_a_shard_is_in_doubt(monkeypatch):
+    monkeypatch.setenv(BUG, "forgets-decisions")
+    options = {"keys": 32, "rate": "auto", "concurrency": 24, "background_maintenance": True}
+    with pytest.raises(AssertionError, match=r"^FAIL"):
+        crosswind.run(
+            ShardedStore, "txn", "kill-during-kill@others", time_limit_s=90, fail_fast=True, **options
+        )
