@@ -20,6 +20,8 @@ from crosswind.checkers.verdict import Anomaly, Verdict, conclude
 from crosswind.checkers.words import count, listed
 
 NAME = "bank"
+# The error of a transfer by SqlClient, which never deletes an account. The account follows.
+_NOT_FOUND = "the SQL client found no single balance for account "
 Sum = int | Fraction
 
 
@@ -58,7 +60,7 @@ def bank(
         NAME,
         f"{count(len(reads), 'read')}, each with {_shown(books.total)} in all, over"
         f" {count(len(moved), 'transfer')}",
-        anomalies=wrong,
+        anomalies=[*wrong, *_not_found(calls)],
         vacuous=[
             *(
                 [f"{count(len(reads), 'read')} of the accounts, too few to compare"]
@@ -185,6 +187,26 @@ def _wrong(read: _Read, books: _Books, negative_balances: bool) -> Anomaly | Non
     else:
         return None
     return Anomaly(kind, f"{named(op)} (process {op.process}) {message}", ops, time_ns=op.time_ns)
+
+
+def _not_found(calls: list[Call]) -> Iterator[Anomaly]:
+    """Report the transfers that missed an account which an earlier read had shown.
+
+    Reads scan the table, so they do not show that an index has lost a row.
+    """
+    shown: dict[str, tuple[Op, Op]] = {}
+    for invoke, done in acknowledged(calls, "read"):
+        for account in _balances(done.value) or ():
+            shown.setdefault(str(account), (invoke, done))
+    for call in calls:
+        op, error = call.invoke, str(call.completion and call.completion.error)
+        account = error.partition(_NOT_FOUND)[2]
+        if account and account in shown and precedes(shown[account][1], op):
+            read = shown[account][0]
+            message = (
+                f"{named(op)} found no single balance for account {account}, which {named(read)} had shown"
+            )
+            yield Anomaly("missing-account", message, (read.index, op.index), time_ns=op.time_ns)
 
 
 def _unmoved(reads: list[_Read], moved: list[Call]) -> list[str]:

@@ -24,21 +24,33 @@ def hides_losses(consistency: str | None) -> bool:
 
 
 class Commits:
-    """Tracks the values that final reads must show or lack, whatever the order of the commits."""
+    """Tracks the values that final reads must show or lack, in every order of commits that the models allow."""
 
-    def __init__(self) -> None:
+    def __init__(self, consistency: str = "serializable") -> None:
+        self._by_time, self._by_process = (
+            any(forbids(it, cycle) for it in split_names(consistency))
+            for cycle in ("G0-realtime", "G0-process")
+        )
+        # {register: [(value, its writer's process, the index of its completion)]}
+        self._written: defaultdict[Any, list[tuple[Any, int, int]]] = defaultdict(list)
         # {key: {value: (whether a read must show it or must not, the transaction)}}. A row is its own key.
         self._expected: defaultdict[Any, dict[Any, tuple[bool, int]]] = defaultdict(dict)
 
-    def note(self, index: int, micros: Any) -> None:
-        """Add a committed transaction. index: that of its invocation"""
+    def note(self, index: int, micros: Any, process: int, completion: int) -> None:
+        """Add a committed transaction. index, completion: the indexes of its invocation and of its completion"""
         for at, (f, key, value) in enumerate(micros):
             if f == "append":
                 self._expected[key][value] = True, index
             elif f == "w":
-                # A write is known to replace only the initial value, and what its transaction has seen before.
-                for old in (None, *(seen for _, other, seen in micros[:at] if other == key)):
+                # A write replaces the initial value, what its transaction has seen, and what a model orders before it.
+                earlier = [
+                    old
+                    for old, writer, ended in self._written[key]
+                    if (self._by_time and ended < index) or (self._by_process and writer == process)
+                ]
+                for old in (None, *earlier, *(seen for _, other, seen in micros[:at] if other == key)):
                     self._expected[key][old] = False, index
+                self._written[key].append((value, process, completion))
             elif f != "r":
                 self._expected[key][key] = f == "insert", index
                 if f == "move":

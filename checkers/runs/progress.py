@@ -42,6 +42,7 @@ def progress(history: History) -> Verdict:
     amid = sum(_served_during(history, fault, calls) for fault in faults)
     during = f" during {amid} of {count(len(faults), 'fault')}, and after the last" if faults else ""
     anomalies, unknown = _stuck(history) if "roll_call" in history.facts else _no_recovery(history)
+    unserved = [*_no_service(history, faults, calls)]
     return conclude(
         NAME,
         f"clients were served{during}{led}",
@@ -50,8 +51,9 @@ def progress(history: History) -> Verdict:
         vacuous=[
             *([] if calls.functions("ok") else ["no operation succeeded"]),
             *_no_takeover(history, faults),
-            *_no_service(history, faults, calls),
+            *(unserved if _has_replicas(history) else ()),
         ],
+        warnings=[] if _has_replicas(history) else unserved,
         evidence={
             "leaders": [it.node for it in won],
             **({"failovers": len(failovers(history, won))} if can_fail_over(history) else {}),
@@ -74,7 +76,7 @@ def workload_progress(history: History) -> Verdict:
         "its clients were served",
         anomalies=anomalies,
         unknown=unknown,
-        vacuous=list(_no_service(history, faults, table_of(history))),
+        vacuous=list(_no_service(history, faults, table_of(history))) if _has_replicas(history) else [],
         evidence={"host_too_slow": only_too_slow(unknown)},
     )
 
@@ -88,6 +90,10 @@ def can_fail_over(history: History) -> bool:
 def has_leaders(history: History) -> bool:
     """Return whether the system has leaders. Older runs did not store this, so it is inferred from `failover_s`."""
     return bool(history.facts.get("has_leaders", history.facts.get("failover_s", 0) is not None))
+
+
+def _has_replicas(history: History) -> bool:
+    return history.facts.get("has_replicas", True)
 
 
 def _stuck(history: History) -> tuple[list[Anomaly], list[str]]:
@@ -163,7 +169,7 @@ def _no_recovery(history: History) -> tuple[list[Anomaly], list[str]]:
 
 def _no_takeover(history: History, faults: list[FaultWindow]) -> Iterator[str]:
     failover_s = history.facts.get("failover_s")
-    if failover_s is None or not has_leaders(history):
+    if failover_s is None or not has_leaders(history) or not _has_replicas(history):
         return
     leaderships = [(it.time_ns, it.node) for it in observed(history)]
     if not leaderships:
@@ -209,7 +215,9 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
     ]
     if windows and not any(_served_during(history, fault, calls) for fault in windows):
         remedy = "if a failover takes longer, raise failover_s"
-        if not has_leaders(history):
+        if not _has_replicas(history):
+            remedy = "whether the healthy shards should have served is not checked"
+        elif not has_leaders(history):
             remedy += "; if the data has no replicas, set has_replicas = False"
         yield (
             f"no operation succeeded during {count(len(windows), 'fault')} of {_lengths(windows)} that left"
@@ -220,11 +228,9 @@ def _no_service(history: History, faults: list[FaultWindow], calls: CallTable) -
 def _of_few(history: History, faults: list[FaultWindow]) -> list[FaultWindow]:
     """Return the faults that affected fewer than half of the nodes in each role.
 
-    Nodes hit by concurrent faults count as affected too. Without replicas, each node is needed, so there are none.
+    Nodes hit by concurrent faults count as affected too.
     """
     facts = history.facts
-    if not facts.get("has_replicas", True):
-        return []
     roles = {} if facts.get("equal_nodes", True) else facts["roles"]
     sizes = Counter(map(roles.get, facts.get("nodes") or ()))
     return [

@@ -411,7 +411,7 @@ class Load:
         if operation == workload.write:
             self.last_write = value
         if self.commits:
-            self.commits.note(asked.index, seen)
+            self.commits.note(asked.index, seen, process, answer.index)
         return asked, answer
 
     def _new_process(self) -> int:

@@ -46,8 +46,8 @@ class AroundLoad:
         self._is_shared = len(load.loads) > 1
         consistency = self._plan.consistency or cluster.options.consistency
         for it, name in zip(load.loads, self._plan.workloads, strict=True):
-            if name in TRANSACTIONAL and hides_losses(consistency):
-                it.commits = Commits()
+            if name in TRANSACTIONAL and consistency and hides_losses(consistency):
+                it.commits = Commits(consistency)
         for it in (it for it in load.loads if it.workload.local):
             self._of_each[it]["local"] = list(it.workload.local)
             self._facts.setdefault("local", []).extend(it.prefix + f for f in it.workload.local)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from functools import cached_property, partial
+from numbers import Number
 from typing import Any
 
 from crosswind.system.interface import Fail
@@ -105,8 +106,9 @@ class SqlClient(SqlConnection):
         update = partial(self._varied.update, self._sql_schema.accounts)
         with self._sql_transaction():
             before = self._balances_to_update(source, target)
-            if before.get(source) is None or before.get(target) is None:
-                raise Fail("an account is missing")
+            for account in (source, target):
+                if not isinstance(before.get(account), Number):  # the bank's checker reports this error
+                    raise Fail(f"the SQL client found no single balance for account {account}")
             if before[source] < amount:
                 return False
             for account, change in sorted([(source, -amount), (target, amount)]):

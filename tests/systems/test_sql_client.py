@@ -6,11 +6,13 @@ from unittest.mock import MagicMock
 import pytest
 
 import crosswind
+from crosswind.checkers.classics.bank import bank
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.run import run_plan
 from crosswind.reports.terminal.text import failure
 from crosswind.system.sql.connection import UnsupportedSqlError
 from crosswind.system.sql.variations import VARIATIONS
+from tests.checkers.client_ops import did, happened, kinds, seen
 from tests.required import lacking
 
 SERVERS = Path(__file__).with_name("sql_servers.py")
@@ -93,6 +95,18 @@ def test_two_rows_of_one_account_are_not_merged():
     client = Mocked(None, ())
     client.db.cursor().fetchall.return_value = [(0, 100), (0, 95), (1, 105)]
     assert client.balances() == {0: 100, "0-again": 95, 1: 105}
+
+
+@pytest.mark.parametrize("rows", [[], [(100,), (100,)]])
+def test_a_transfer_must_find_an_account_that_was_read_before(rows):
+    client = Mocked(None, ())
+    client.db.cursor().fetchall.return_value = rows
+    with pytest.raises(crosswind.Fail) as refusal:
+        client.transfer(0, 1, 5)
+    missed = did("transfer", {"from": 0, "to": 1}, 3, 4, type="fail", error=str(refusal.value))
+    early, late = (seen("read", {"0": 100, "1": 100}, at_ms) for at_ms in (1, 5))
+    assert kinds(bank(happened(early, missed, late))) == ["missing-account"]
+    assert not kinds(bank(happened(missed, late)))
 
 
 def ran(server, workload, nemesis, folder, seed=1, **options):

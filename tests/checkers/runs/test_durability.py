@@ -24,15 +24,33 @@ from tests.systems.service import Service
 )
 def test_a_final_read_must_show_each_commit(micros, where, kept, lost):
     commits = Commits()
-    commits.note(7, micros)
+    commits.note(7, micros, 0, 8)
     assert commits.missed_by([["r", where, kept]]) is None
     assert commits.missed_by([["r", where, lost]])["writer"] == 7
+
+
+@pytest.mark.parametrize(
+    ("model", "process", "invoked", "is_lost"),
+    [
+        ("serializable", 0, 5, False),
+        ("strong-session-serializable", 0, 5, True),
+        ("strong-session-serializable", 1, 5, False),
+        ("serializable,strong-read-committed", 1, 5, True),
+        ("serializable,strong-read-committed", 1, 3, False),
+    ],
+)
+def test_a_blind_write_replaces_what_the_model_orders_before_it(model, process, invoked, is_lost):
+    commits = Commits(model)
+    commits.note(1, [["w", "k", 1]], 0, 4)
+    commits.note(invoked, [["w", "k", 2]], process, 6)
+    assert bool(commits.missed_by([["r", "k", 1]])) == is_lost
+    assert commits.missed_by([["r", "k", 2]]) is None
 
 
 @pytest.mark.parametrize("rows", [[3], [4]])
 def test_a_move_in_doubt_may_have_happened_or_not(rows):
     commits = Commits()
-    commits.note(7, [["insert", 3, None]])
+    commits.note(7, [["insert", 3, None]], 0, 8)
     commits.doubt([["move", 3, 4]])
     assert commits.missed_by([["r", [0, 9], rows]]) is None
 

@@ -104,3 +104,11 @@ def test_what_is_concluded(history: History, valid: Validity, says: str) -> None
     verdict = progress(history)
     assert verdict.valid is valid, verdict.summary
     assert says in verdict.summary
+
+
+def test_healthy_shards_that_serve_nothing_get_a_warning() -> None:
+    stalled, serving = (
+        progress(run(leaders={}, served_s=(5, at_s), has_leaders=False, has_replicas=False))
+        for at_s in (25, 15)
+    )
+    assert "healthy shards" in stalled.warnings[0] and not serving.warnings
