@@ -298,7 +298,7 @@ class Chooser:
         due = [fault for fault, _ in self._mixable(possible) if self._is_due(fault)]
         if self._owed_alone(possible):
             return ["deep"]
-        pairs_lead = self._pair_chooser.has_asked_due or (self._space.is_sharded and not begun["pairs"])
+        pairs_lead = self._pair_chooser.has_asked_due or (self._space.is_sharded and not any(begun.values()))
         if pairs_lead and not any(map(self._space.is_asked, due)):
             return ["pairs", "broad", "deep"]
         if self._space.is_sharded and begun["pairs"]:  # that first run had only one pair
