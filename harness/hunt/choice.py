@@ -75,8 +75,8 @@ KIN = 0.3
 JITTER = 0.1
 # The shares of the runs, once each fault has had a turn.
 SHARES = {"pairs": 4, "deep": 2, "broad": 1}
-# On shards, one in so many runs of pairs only crashes nodes amid commits.
-IN_DOUBT_EVERY = 4
+# On shards, one in so many runs of pairs only crashes nodes amid commits. It lasts as long as so many outages.
+IN_DOUBT_EVERY, IN_DOUBT_TURNS = 4, 11
 # What was not tried yet goes first, up to so many times.
 ASKED_TRIES = 3
 # The most kinds of fault, and the most workloads, in one run. Each run without a verdict halves that for its parts.
@@ -253,7 +253,8 @@ class Chooser:
         if not self._space.has_background or Maintenance.name in suspects:
             return False
         begun = self._begun(sort) - (self._uses[NO_FAULT] if sort == "deep" else 0)
-        return begun % 2 == (0 if sort == "pairs" and self._space.transactional else 1)
+        comes_first = {"pairs": bool(self._space.transactional), "broad": self._space.is_sharded}
+        return begun % 2 == (0 if comes_first.get(sort) else 1)
 
     def _begun(self, sort: str) -> int:
         return sum(runs for (it, _), runs in self._runs.items() if it == sort)
@@ -431,7 +432,8 @@ class Chooser:
             return None
         if not (workload := self._with_transactions([], [Kill.name], nodes)):
             return None
-        length_s, keys = self._length_of_turns_s(room_s, room_s), SPREAD_KEYS if has_keys(workload) else None
+        length_s = self._length_of_turns_s(room_s, min(room_s, IN_DOUBT_TURNS * self._turn_s(nodes)))
+        keys = SPREAD_KEYS if has_keys(workload) else None
         return Mix(
             workload, (Kill.name,), nodes, 1, length_s, AUTO_RATE, CLIENTS, keys=keys, turns=(str(pair),)
         )
