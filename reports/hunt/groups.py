@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from crosswind.checkers.transactions.consistency import ANOMALIES
 from crosswind.reports.hunt.journal import Failure, Outcome
 from crosswind.reports.hunt.names import NO_FAULT, Name, includes
 
@@ -21,9 +22,15 @@ class Case:
     follow_ups: list[Outcome] = field(default_factory=list)
 
     def shows_in(self, outcome: Outcome) -> bool:
-        """Return whether a run has this case's symptom."""
-        failure = outcome.failure
-        return failure is not None and failure.name.symptom == failure_of(self.first).name.symptom
+        """Return whether a run has this case's symptom.
+
+        In a repeat, any anomaly of transactions counts for another, since timing decides which of them shows first.
+        """
+        if outcome.failure is None:
+            return False
+        symptoms = {outcome.failure.name.symptom, failure_of(self.first).name.symptom}
+        is_repeat = (outcome.attempt.purpose, outcome.ending) == ("repeat", "no")
+        return len(symptoms) == 1 or (is_repeat and symptoms <= {*ANOMALIES})
 
     @property
     def smallest(self) -> Outcome:

@@ -229,6 +229,8 @@ def frequency(finding: Group) -> str:
         for it in finding.cases
         if not finding.name.covers(it.failure.name, it.first.failed_workload)
     }
+    shown = (run for it in finding.cases for run in (it.first, *it.follow_ups) if it.shows_in(run))
+    others = sorted({failure_of(run).name.symptom for run in shown} - {finding.name.symptom})
     return "; ".join(
         [
             f"found in {count(len(finding.cases), 'run')}, first after {clock(finding.found_s)}",
@@ -236,6 +238,7 @@ def frequency(finding: Group) -> str:
             if repeats
             else "not repeated yet",
             f"shrunk from {count(before, 'fault')} to {after}" if after < before else count(after, "fault"),
+            *([f"also showed as {listed(others)}"] if others else []),
             *(f"{it} was not shrunk, and may be another bug" for it in sorted(merged)),
         ]
     )

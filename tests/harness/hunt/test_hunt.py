@@ -518,3 +518,13 @@ def test_a_slow_hunt_tries_further_faults_before_pairs_on_one_node_and_names_its
     assert len(mixes(summary)) > 2 and not any(it.turns and it.nodes == 1 for it in mixes(summary))
     assert "the machine stalled" in text(summary)
     assert "stalled" not in text(hunted(correct, time_s=20))
+
+
+@pytest.mark.parametrize(("again", "findings"), [("G1c", 1), ("no-recovery", 2)])
+def test_another_anomaly_of_transactions_in_a_repeat_is_the_same_finding(again, findings):
+    def model(attempt, schedule):
+        return broken_by(kill=again if attempt.purpose == "repeat" else "G2-item")(attempt, schedule)
+
+    summary = hunted(model, nemeses=("kill",), time_s=200)
+    assert len(summary.findings) == findings
+    assert ("also showed as" in frequency(summary.findings[0])) == (findings == 1)
