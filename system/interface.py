@@ -241,7 +241,7 @@ class System:
     failover_s: float | None
     """How long the system takes to notice a failure and go on. Faults last long enough for that. Default: 0.6."""
     has_replicas: bool
-    """False if each piece of data is on one node only. Then no progress is expected while a node is away."""
+    """False if each piece of data is on one node only. Then a stall while a node is away only gets a warning."""
     start_s: float | None
     """The time limit of a node's start, of `prepare` and of `recover`. Default: 60."""
     timeout_s: float | None
