@@ -53,8 +53,8 @@ class CaseRunner:
         self._is_repeating = False
         # Whether the application was brought back just before the trial, which therefore counts in any case.
         self._is_fresh = False
-        # Whether the trial may rely on how the caller has handled another silence on its link.
-        self._may_assume = False
+        # Whether the trial may rely on how the caller has handled another silence on its link; and those that may not.
+        self._may_assume, self._in_full = False, set[Point]()
         self._faulted: list[Message] = []
         self._replies: dict[int, Reply] = {}
 
@@ -92,7 +92,11 @@ class CaseRunner:
         earlier = plan.repeats.finding if plan.repeats else None
         self._is_repeating = bool(self.rig.options.trial or (earlier and earlier.rule is Rule.ALIVE))
         last = plan.point.faults[-1]
-        self._may_assume = last.fault in SILENCES and last.link in self.rig.patient and not plan.assumption
+        if plan.assumption:
+            self._in_full.add(plan.point)
+        self._may_assume = (
+            last.fault in SILENCES and last.link in self.rig.patient and plan.point not in self._in_full
+        )
         trial = self._with_fault(plan.point)
         return Attempt(trial, self._faulted, assumption=_NO_TIMEOUT if self._may_assume else "")
 
@@ -279,7 +283,8 @@ class CaseRunner:
         )
         self.cluster.traffic.read()
         since = len(self.messages)
-        is_answered = first.done() or wait([self.bench.begin(action)], self._soon_s).done
+        # A command that was ended at its timeout is done, but has no answer.
+        is_answered = _has_answer(first, 0) or _has_answer(self.bench.begin(action), self._soon_s)
         self.cluster.traffic.read()
         self._faulted = [*self.messages]
         if is_answered:
@@ -367,3 +372,7 @@ class CaseRunner:
                 if expected.controls.is_unusual(action, reply):
                     expected.controls.good_run([action])
         return finding
+
+
+def _has_answer(future: Future[Reply], within_s: float) -> bool:
+    return bool(wait([future], within_s).done) and future.result().answer is not Answer.NONE
