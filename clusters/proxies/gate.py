@@ -29,6 +29,7 @@ GAVE_UP = "its caller closed the connection while it was held"
 # The least and the most time between two looks at the threads.
 _LOOK_S, _SLOWEST_LOOK_S = 0.001, 0.03
 _REDIS_KEY = re.compile(rb"\*\d+\r\n\$\d+\r\n\w+\r\n\$\d+\r\n([^\r]*)")
+_SCRIPT = re.compile(rb"\*\d+\r\n\$\d+\r\n(?:EVAL|FCALL)\w*\r\n\$(\d+)\r\n", re.IGNORECASE)
 _READS_ROWS = re.compile(rb"\b(SELECT|JOIN|USING)\b|\bSET\b.*\bFROM\b", re.IGNORECASE | re.DOTALL)
 
 
@@ -300,6 +301,15 @@ def _reads_too(exchange: Exchange) -> bool:
     return not name.startswith("SELECT") and _READS_ROWS.search(exchange.request) is not None
 
 
+def script_keys(request: bytes) -> list[bytes]:
+    """Return the keys that the calls of Redis scripts in a request declare."""
+    keys = []
+    for call in _SCRIPT.finditer(request):
+        count, *words = request[call.end() + int(call[1]) :].split(b"\r\n")[2::2] or [b""]
+        keys += words[: int(count) if count.isdigit() else 0]
+    return keys
+
+
 def _facts(request: _Request) -> Facts:
     exchange, name = request.exchange, request.exchange.name or ""
     if exchange.protocol == "redis":
@@ -327,6 +337,7 @@ def _facts(request: _Request) -> Facts:
         "one_way": bool(exchange.one_way),
         "content": request.content,
         "touches": [*map(hash, itertools.islice(touches, 32))],
+        "script_keys": [*map(hash, script_keys(exchange.request)[:32])],
         "writes": writes,
         "harmless": exchange.harmless,
         "autocommits": _autocommits(exchange),

@@ -32,6 +32,13 @@ def may_block(exchange: Exchange) -> bool:
     return exchange.protocol == "redis" and (is_read or _BLOCKS.fullmatch(name) is not None)
 
 
+def blocked_client(clients: bytes, address: str) -> bytes:
+    """Return the id of a blocked client in CLIENT LIST, or b"". Between containers, NAT changes the host."""
+    host, _, port = address.encode().rpartition(b":")
+    ids = {at: it for it, at in re.findall(rb"\bid=(\d+) addr=(\S+):%b .* flags=\w*b" % port, clients)}
+    return bytes(ids.popitem()[1] if len(ids) == 1 else ids.get(host, b""))
+
+
 def is_deadlock(exchange: Exchange) -> bool:
     """Tell whether the server has aborted the statement to end a deadlock."""
     code = _DEADLOCKS.get(exchange.protocol)
@@ -87,9 +94,9 @@ class LockWaits:
                 for login in (it for it in opening if it.name in ("AUTH", "HELLO")):
                     await self._ask(login.request)
                 clients = await self._ask(b"*2\r\n$6\r\nCLIENT\r\n$4\r\nLIST\r\n")
-                if not (found := re.search(rb"\bid=(\d+) addr=%b " % re.escape(address.encode()), clients)):
+                if not (number := blocked_client(clients, address)):
                     return False
-                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (len(found[1]), found[1])
+                command = b"*3\r\n$6\r\nCLIENT\r\n$7\r\nUNBLOCK\r\n$%d\r\n%b\r\n" % (len(number), number)
                 return (await self._ask(command)).startswith(b":")
         except (OSError, EOFError):
             self.close()

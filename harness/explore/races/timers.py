@@ -38,7 +38,7 @@ class Timers:
                 continue
             facts = choice.request.facts
             if choice.actor in {*NAMES}:
-                for place in ((facts["target"], it) for it in facts["touches"]):
+                for place in _places(facts):
                     self._touched[place] = self._touched.get(place, False) or facts["writes"]
             elif choice.label:
                 kinds.add(kind := (facts["target"], choice.label))
@@ -50,8 +50,8 @@ class Timers:
 
     def conflicts(self, facts: Facts) -> bool:
         """Tell whether a request uses data of a function, and one of the two writes it."""
-        places = {(facts["target"], it) for it in facts["touches"]} & self._touched.keys()
-        if not facts["touches"]:  # a script may use any key
+        places = _places(facts) & self._touched.keys()
+        if not _places(facts):  # a script that declares no key may use any
             places = {it for it in self._touched if it[0] == facts["target"]}
         return any(facts["writes"] or self._touched[it] for it in places)
 
@@ -66,3 +66,7 @@ class Timers:
             conflicts = self.conflicts(choice.request.facts)
             said = "did not come again, as from a timer or a first run, so its orders were not tried"
             yield f"{choice.label} of {choice.actor} {said}", Effect.INCOMPLETE if conflicts else Effect.NONE
+
+
+def _places(facts: Facts) -> set[tuple[str, int]]:
+    return {(facts["target"], it) for it in (*facts["touches"], *facts.get("script_keys", ()))}

@@ -14,6 +14,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import crosswind
+from crosswind.clusters.proxies.gate import script_keys
+from crosswind.clusters.proxies.lock_waits import blocked_client
 from crosswind.harness.explore.faults.later import LaterExchanges
 from crosswind.harness.explore.faults.points import Selection
 from crosswind.harness.explore.running.attempt import Plan
@@ -251,6 +253,23 @@ def test_another_statement_under_a_known_name_is_a_gap(statement):
     usual, selection = updates("SET n = ?"), Selection("lose-request", "", "", 10, "")
     LaterExchanges(usual, [usual] * 2, (), []).join(updates(statement), selection, (), account := Account())
     assert ["another statement" in it for it in account.gaps()] == ([True] if "+" in statement else [])
+
+
+def test_a_waiting_worker_is_found_behind_nat():
+    lines = b"id=3 addr=10.0.0.3:5000 fd=7 flags=N db=0\nid=4 addr=10.0.0.4:5000 fd=8 flags=b db=0\n"
+    assert blocked_client(lines, "127.0.0.4:5000") == b"4"
+    lines += b"id=5 addr=10.0.0.5:5000 fd=9 flags=b db=0\n"
+    assert [blocked_client(lines, it) for it in ("10.0.0.5:5000", "127.0.0.4:5000", "10.0.0.5:500")] == [
+        b"5",
+        b"",
+        b"",
+    ]
+
+
+def test_a_script_uses_the_keys_that_it_declares():
+    [request] = redis.Connection().pack_command("EVAL", "local n = 1\r\nreturn n", 2, "a", "b", "value")
+    assert script_keys(request) == [b"a", b"b"]
+    assert script_keys(request[:25]) == []
 
 
 def unhurried(kind, version):
