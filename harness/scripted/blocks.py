@@ -7,6 +7,7 @@ import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Self
 
 from crosswind.clusters.errors import ClusterError
@@ -53,7 +54,8 @@ class Block(ABC):
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         __tracebackhide__ = True
-        if isinstance(error, KeyboardInterrupt):  # the cluster ends next
+        if isinstance(error, KeyboardInterrupt):  # mostly, the cluster ends next
+            self._session.interrupted.append(partial(self.end, failed=True))
             return
         unproven = self._session.loop.do(self.end(failed=error is not None))
         if error is not None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -43,6 +43,7 @@ class Session:
     holding:    {fault block: a function that returns whether the reply is still held, even if the caller gave up}
     restarted_s: when the last server killed by `restart` became ready again; infinite while it is not ready
     unused:     {block or check that the test created but never started: the error message for it}
+    interrupted: the functions that end the blocks which a time limit or Ctrl-C has left active
     """
 
     def __init__(self, system: Any, seed: int) -> None:
@@ -58,6 +59,7 @@ class Session:
         self.holding: dict[object, Callable[[], Awaitable[bool]]] = {}
         self.restarted_s = 0.0
         self.unused: dict[object, str] = {}
+        self.interrupted: list[Callable[[], Coroutine[Any, Any, str]]] = []
         self._events: list[tuple[float, str]] = []
         self._exits_told = 0
         self._failure: asyncio.Task[ClusterError] | None = None

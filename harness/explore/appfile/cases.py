@@ -23,8 +23,10 @@ from crosswind.harness.explore.appfile.replay import READS
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, LeftOut, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.pairs import Repeats, named, probe, shape_of
+from crosswind.harness.explore.judgement.recovery import Step
 from crosswind.harness.explore.judgement.replies import answered
-from crosswind.harness.explore.state import Fact, Masks
+from crosswind.harness.explore.state import Fact, Masks, View
+from crosswind.harness.explore.state.noise import without
 from crosswind.reports.account import Account, Effect
 from crosswind.reports.exploration.result import BLIND_SPOTS
 
@@ -44,6 +46,8 @@ class Chooser:
         self._recording, self._rules, self._account = recording, rules, account
         self._routes, self._keyring = routes_of(recording.requests), Keyring(recording, rules.timeout_s)
         self._examples = sorted(self._name(), key=lambda it: it.place)
+        # The tables with recorded work that a restart has not brought back.
+        self._lost: set[str] = set()
 
     def cases(self, wanted: Sequence[str] = ()) -> list[Case]:
         """Return all cases, or those with the `wanted` names or titles. Raises PlanError."""
@@ -141,10 +145,25 @@ class Chooser:
         for it in examples:
             is_likely = it is kind[0] and bool(it.facts)
             for case in (self._case(it, is_likely=is_likely), self._case(it, it, is_likely=is_likely)):
-                yield replace(case, locate=partial(_replayable, case, it))
+                yield replace(case, locate=partial(self._replayable, case, it))
             for later in Repeats(it.action, it.recorded.before).variants(case) if it is kind[0] else ():
                 assert later.locate
                 yield replace(later, locate=partial(_controlled, later.locate, [it]))
+
+    def _replayable(self, case: Case, example: Example, bench: Bench) -> Case:
+        """Return a case if its request still works. The recording may have filled a cache that saves it a write."""
+        if (lacking := _expect_work(example, bench)) and bench.watch_idle(None):
+            lacking = _expect_work(example, bench)
+        if (updated := {it.table for it in lacking if it.key} - self._lost) and not bench.restarted:
+            bench.recovery.take(case, Step.RESTART)
+            lacking = _expect_work(example, bench)
+            self._lost |= {it.table for it in lacking}
+            if updated - self._lost:
+                bench.recovery.forgetful.add(case.name)
+        for table in sorted({it.table for it in lacking}):
+            reason = "it was recorded, but a replay lacks it; if the service remembers it, name that role in `restart`"
+            self._account.leave_out(BLIND_SPOTS, f"the work of {example.action.name} in `{table}`", reason)
+        return case
 
     def _races(self, kinds: list[list[Example]], *, is_named: bool) -> Iterator[Case]:
         """Yield the races within each kind, and one for each two kinds.
@@ -270,20 +289,24 @@ def _controlled(locate: Callable[[Bench], Case], examples: Sequence[Example], be
         raise
 
 
-def _replayable(case: Case, example: Example, bench: Bench) -> Case:
-    _expect_work(example, bench)
-    return case
-
-
-def _expect_work(example: Example, bench: Bench) -> None:
-    """Raise LeftOut unless a request still does what it did in the recording."""
+def _expect_work(example: Example, bench: Bench) -> list[Fact]:
+    """Replay a request, and return the recorded work that it lacks. Raise LeftOut if it fails, or lacks all."""
     run, recorded = probe(bench, example.action, example.recorded.before), example.recorded
     if run.reply.answer is Answer.NONE:
         raise LeftOut(f"it cannot be replayed: it got no answer within timeout_s={bench.rules.timeout_s:g}")
     if run.reply.status != recorded.status:
         raise LeftOut(f"it cannot be replayed: it {answered(run.reply)} in place of {recorded.status}")
-    if {it.table for it in run.changes}.isdisjoint(it.table for it in example.facts or recorded.changes):
+    if (tables := {it.table for it in run.changes}).isdisjoint(
+        it.table for it in example.facts or recorded.changes
+    ):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
+    facts = without(View(example.facts), bench.noise)
+    # The first request may also compile a template, or declare a queue.
+    return [
+        it
+        for it in facts
+        if it.table not in tables and it.kind != "touch" and it.change.store not in ("file", "amqp")
+    ]
 
 
 def _spellings(name: str, cases: Sequence[Case]) -> list[str]:

@@ -14,7 +14,7 @@ from functools import partial
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules, folder
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.file_noise import FileNoise, of_files
-from crosswind.harness.explore.judgement.pace import Pace
+from crosswind.harness.explore.judgement.pace import Kind, Pace
 from crosswind.harness.explore.judgement.recovery import Recovery
 from crosswind.harness.explore.judgement.replies import with_status
 from crosswind.harness.explore.running.background import statement_of
@@ -61,7 +61,7 @@ class Bench:
     awaited: the actions whose late work was watched for longer than usual
     idle:    the messages that were seen while no action was running. timers: their labels
     timed:   what was seen to change then. polled: by action, the polls that have seen its work
-    late_tables, waited_s: what has changed during the waits, and their time, since a trial has last cleared them
+    late_kinds, waited_s: what has changed during the waits, and their time, since a trial has last cleared them
     recover_s: how long the application may keep failing after a fault
     """
 
@@ -85,7 +85,7 @@ class Bench:
         self._queuing: set[str] = set()
         self._is_restless = False
         self.idle: list[Message] = []
-        self.timed, self.late_tables, self.waited_s = Noise(), set[str](), 0.0
+        self.timed, self.late_kinds, self.waited_s = Noise(), set[Kind](), 0.0
         self.polled: dict[str, set[str]] = {}
         self.timers: set[str] = set()
         self._watched: set[tuple[int, Action | None]] = set()
@@ -264,7 +264,7 @@ class Bench:
             if state != before and (new := self._work(state)) != (old := self._work(before)):
                 if action:
                     self.pace.note(action, old, new, time.monotonic() - changed_s)
-                self.late_tables |= {it.table for it in (new - old) + (old - new)}
+                self.late_kinds.update(map(self.pace.kind_of, differences(new, old)))
                 changed_s = time.monotonic()
 
     def work_in(self, state: State) -> list[Difference]:

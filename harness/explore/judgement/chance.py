@@ -37,6 +37,7 @@ def beside_controls(
         again, repeats = confirm(replace(first, trial=replace(first.trial, notes=[]))), repeats + 1
         if {it.kind for it in wanted} & {it.kind for it in _parts(again)}:
             hits.append(again)
+            expected.note_broken()
         elif not hits and repeats == 2:
             expected.take_for_chance(suspected)
         if expected.version != version:
@@ -77,7 +78,7 @@ def _hits_in_a_row(first: Attempt, parts: Collection[Part]) -> int:
     seconds = first.trial.seconds
     if all(it.kind.endswith(":extra") for it in parts):
         return 4 if seconds < _SLOW_S else 3
-    return 4 if seconds < _QUICK_S else 2 if seconds < _SLOW_S else 1
+    return 4 if seconds < _QUICK_S else 2
 
 
 def _may_stand_in(again: Attempt, wanted: Collection[Part]) -> bool:

@@ -91,12 +91,15 @@ class Comparison:
             self._own[it.table].add(it)
 
     def contested(self, runs: Sequence[State], timed: Iterable[Pattern]) -> set[Pattern]:
-        """Return the columns of timers that each of these runs updates too, and whose values are not compared."""
-        views = [self.masks.view(self._judged(it)) for it in runs]
-        found = set()
-        for it in (it for it in timed if it.path and not self.is_ignored(it.table, it.path)):
+        """Return the columns that each of these runs updates, and that a timer or chance keeps from being compared."""
+        views, found = [self.masks.view(self._judged(it)) for it in runs], set()
+        # A request may choose its row by chance.
+        places = {it: replace(it, key=None) for it in self.noise} | {it: it for it in timed}
+        for it, place in places.items():
+            if not it.path or self.is_ignored(it.table, it.path):
+                continue
             facts = [
-                [fact for fact in view if it.fits(fact) and it.path in dict(fact.values)] for view in views
+                [fact for fact in view if place.fits(fact) and it.path in dict(fact.values)] for view in views
             ]
             if all(facts) and (it in self.left_out or self.masks.varies(facts[0][0], it.path)):
                 found.add(it)

@@ -57,6 +57,8 @@ class Controls:
         if not runs and (probe := bench.probes.pop((tuple(actions), id(self._case.start)), None)):
             runs += [] if self.symptom(actions, probe) else [probe]
         while True:
+            if runs and any(examine_late_work(bench, it, self._case.start) for it in actions):
+                raise Outdated
             comparison.learn([it.state for it in runs], only_reads=bool(runs) and only_reads(runs[0].calls))
             # Three small random numbers are often in step by chance, and five seldom are.
             if len(runs) >= times and (len(runs) >= _KEPT_RUNS or not self._drifts(runs)):
@@ -71,8 +73,6 @@ class Controls:
             comparison.masks.learn([as_state(action.name, it.replies[place]) for it in runs])
         if len(actions) == 1:
             comparison.learn_own([it.state for it in runs])
-        if any(examine_late_work(bench, it, self._case.start) for it in actions):
-            raise Outdated
         if bench.traffic.background.has_timers:
             bench.watch_idle(None)
         self._explain_drifts(actions)
@@ -111,7 +111,7 @@ class Controls:
             symptom = self.symptom(actions, run)
         if not symptom:
             return run
-        for step in recovery.steps(self._case, symptom):
+        for step in recovery.steps(self._case, symptom, has_worked=bool(self.runs_of(actions[:1]))):
             again = self.run(actions)
             if self.symptom(actions, again, is_fresh=step is Step.RESTART):
                 continue
@@ -156,7 +156,7 @@ class Controls:
         return [it for match in matches for it in match.differences if not it.is_renewal]
 
     def _explain_differences(self, actions: Sequence[Action]) -> None:
-        """Find out why runs differ in more than masked values: the order of rows, a timer, late work, or chance."""
+        """Find out why runs differ in unmasked values: the order of rows, a timer, a cache, late work, or chance."""
         bench, runs, comparison = self._bench, self.runs_of(actions), self.comparison
         if not (found := self._differences(runs)):
             return
@@ -165,6 +165,9 @@ class Controls:
             raise Outdated
         if not all(map(bench.noise.hides, found)):
             bench.watch_idle(self._case.start, actions[0])
+        if any(it.fact.key and not bench.noise.hides(it) for it in found) and self._remembers(actions):
+            bench.recovery.forgetful.add(self._case.name)
+            raise Outdated
         if not all(map(bench.noise.hides, found)) and actions[-1] not in bench.awaited:
             bench.awaited.update(actions)
             self.run(actions, IDLE_S)
@@ -181,6 +184,19 @@ class Controls:
                 " make the request do the same each time, or raise quiet_s if its work is late"
             )
 
+    def _remembers(self, actions: Sequence[Action]) -> bool:
+        """Tell whether each restart brings the work of the first run back, and only for one run."""
+        first, *_, last = self.runs_of(actions)
+        if self._bench.restarted or not self._differences([first, last]):
+            return False
+        for _ in range(2):
+            if self._differences([last, self.run(actions)]):
+                return False
+            self._bench.recovery.take(self._case, Step.RESTART)
+            if self._differences([first, self.run(actions)]):
+                return False
+        return True
+
     def _explain_drifts(self, actions: Sequence[Action]) -> None:
         """Find out whether values that go on from run to run come from a sequence, or from a service's memory."""
         bench, runs = self._bench, self.runs_of(actions)
@@ -193,7 +209,7 @@ class Controls:
             bench.sequences.update(it[::2] for it in drifts)
 
     def _drifts(self, runs: Sequence[Run]) -> dict[tuple[str, str, str], float]:
-        """Return the values that change by the same step from run to run, as if the reset had no effect.
+        """Return the values that move in one direction from run to run, as if the reset had no effect.
 
         Masking such a value would also hide the change that the action makes to it.
         """
@@ -208,7 +224,8 @@ class Controls:
             place: steps[0]
             for place, row in series.items()
             if len(row) == len(runs) and place[::2] not in self._bench.sequences
-            if all(steps := [round(b - a, 6) for a, b in pairwise(row)]) and len({*steps[1:]}) <= 1
+            if all(steps := [round(b - a, 6) for a, b in pairwise(row)])
+            if len({*steps[1:]}) <= 1 or len({it > 0 for it in steps}) == 1
             if not all(f"{it:.0f}" in new for it, new in zip(row, ids, strict=True))
             if not self.comparison.is_ignored(*place[::2])
         }

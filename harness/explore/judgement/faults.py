@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -243,6 +244,23 @@ class UnderFault:
             is_curable and (is_refused or run.replies[0].answer is Answer.SUCCESS)
         ):
             raise Spoiled(symptom)
+
+    def fails_early(self, symptom: str) -> Finding | None:
+        """Return a finding if a symptom of wear lasts, and has come sooner after a restart than without the fault."""
+        bench, expected, actions = self._bench, self._expected, [self._action]
+        resets, until_s = bench.recovery.resets, time.monotonic() + bench.recover_s
+        is_usual = resets >= expected.endurance.get(symptom, math.inf)
+        if is_usual or bench.restarted or bench.recovery.cures.get(symptom) is not Step.RESTART:
+            return None
+        while time.monotonic() < until_s:
+            if not expected.controls.symptom(actions, expected.controls.run(actions)):
+                return None
+            time.sleep(bench.recover_s / _MOST_FAILURES)
+        bench.recovery.take(expected.case, Step.RESTART)
+        is_wear = expected.wears_out(resets)
+        bench.recovery.take(expected.case, Step.RESTART)
+        sentence = f"{self._after}, {self._name} keeps failing without a fault: it {symptom}"
+        return None if is_wear else self.not_alive("", sentence)
 
     def not_alive(self, kind: str, sentence: str) -> Finding:
         return Finding(Rule.ALIVE, self._point.faults[-1].link.replace(" ", ""), sentence, kind=kind)

@@ -31,6 +31,10 @@ _LINGER_S, _WEARING_S = 8.0, 20.0
 _MOST_BEGINNINGS = 6
 # How long a worker that waits in a server may take to show that it has a job.
 _WAKING_S = 0.5
+_CONTESTED = "a timer changes it as well as a request, so it is not judged; slow that timer down"
+_BY_CHANCE = (
+    "a request changes it in varying ways, so it is not judged; make the request do the same each time"
+)
 
 
 class Expected:
@@ -40,6 +44,7 @@ class Expected:
     broken: the kinds of differences that this case's findings have kept through a whole wait
     was_hurried: whether the last trial has therefore cut a wait short
     controlled: the names of the findings that have had a run without faults beside them
+    endurance: after how few resets each symptom of wear may come without a fault
     trials: how many trials have run, with their repetitions
     version: a number that grows whenever the expectations change. suspected: the differences of the last finding
     """
@@ -49,6 +54,7 @@ class Expected:
         self.version, self.trials, self.suspected = 0, 0, list[Difference]()
         self.broken: set[object] = set()
         self.was_hurried = False
+        self.endurance: dict[str, int] = {}
         self.controlled: set[str] = set()
         first, last = case.actions[0], case.actions[-1]
         self._sequences = [[first, last], [last, first]]
@@ -230,7 +236,12 @@ class Expected:
         """Return for how much of the last trial's time a timer could have made its differences."""
         if any(timer.fits(it.fact) for timer in self._bench.timed for it in self.suspected):
             return max(seconds, IDLE_S)
-        is_late = any(it.table in self._bench.late_tables for it in self.suspected)
+        # A job that marks rows as done explains neither their number nor their other columns.
+        is_late = any(
+            it.table == table and (not columns or it.fact.key or {*columns} & {*it.columns})
+            for it in self.suspected
+            for table, columns in self._bench.late_kinds
+        )
         return seconds if is_late else seconds - self._bench.waited_s
 
     def blind_spots(self) -> Iterator[tuple[object, str]]:
@@ -247,10 +258,7 @@ class Expected:
             )
             for it in self.comparison.contested([it.state for it in runs], bench.timed) if runs else ():
                 if ":" in it.table or it.path.partition(".")[0] in writes:
-                    yield (
-                        it,
-                        "a timer changes it as well as a request, so it is not judged; slow that timer down",
-                    )
+                    yield (it, _CONTESTED if it in {*bench.timed} else _BY_CHANCE)
             filled = {it.table for run in runs[-1:] for it in self.comparison.view(run.state) if not it.key}
             for poll in bench.traffic.background.pollers.of(filled) - bench.polled.get(action.name, set()):
                 yield f"any job that {poll} takes", "no run has lasted until this poll; raise quiet_s"
@@ -267,10 +275,11 @@ class Expected:
         """Return the symptom if freshly started services also stop working without a fault, within so many runs."""
         action, until_s = self.case.actions[0], time.monotonic() + _WEARING_S
         self.controls.good_run([action])
-        for _ in range(resets):
+        for count in range(1, resets + 1):
             if symptom := self.controls.symptom([action], self.controls.run([action])):
                 self._bench.recovery.cured(symptom, Step.RESTART)
                 self._bench.recovery.worn.add(symptom)
+                self.endurance[symptom] = count
                 return symptom
             if time.monotonic() > until_s:
                 break

@@ -73,6 +73,8 @@ class Repeats:
 
     def _twice(self, bench: Bench) -> list[Probe]:
         first = probe(bench, self._action, self._start)
+        if not first.shape and first.reply.answer is not Answer.SUCCESS:
+            raise LeftOut(f"it cannot be repeated: it {answered(first.reply)}")
         second = probe(bench, self._action, first.end)
         if not (first.shape and second.shape) or second.reply.answer not in (
             Answer.SUCCESS,

@@ -28,6 +28,7 @@ class Recovery:
     forgetful: the names of the cases whose services are restarted with each reset
     worn:      the symptoms that were seen to appear in freshly started services, without any fault
     resets:    the number of resets since the last restart
+    has_failed: whether no step has helped. The caller clears it
     """
 
     def __init__(self, restart: Callable[[], None]) -> None:
@@ -35,19 +36,20 @@ class Recovery:
         self.cures: dict[str, Step] = {}
         self.forgetful: set[str] = set()
         self.worn: set[str] = set()
-        self.resets = 0
+        self.resets, self.has_failed = 0, False
         self._incurable: dict[str, float] = {}
         self._restarted_for = ""
 
-    def steps(self, case: Case, symptom: str) -> Iterator[Step]:
+    def steps(self, case: Case, symptom: str, *, has_worked: bool = False) -> Iterator[Step]:
         """Take one step after another, and yield after each. The caller stops, and calls `cured`, if it has helped."""
         since_s = time.monotonic() - self._began_s
         for step in sorted(Step, key=lambda it: it is not self.cures.get(symptom)):
-            # A restart may take a minute, and many cases may share a symptom.
+            # A restart may take a minute, and many cases that never work may share a symptom.
             is_futile = step is Step.RESTART and symptom in self._incurable and symptom not in self.cures
-            if not is_futile and self.take(case, step, symptom):
+            if (has_worked or not is_futile) and self.take(case, step, symptom):
                 yield step
         self._incurable.setdefault(symptom, since_s)
+        self.has_failed = True
 
     def take(self, case: Case, step: Step, symptom: str = "") -> bool:
         """Take a step, and return whether it applies to the case."""

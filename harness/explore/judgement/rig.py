@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
+from typing import TypeVar
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged, Rules
@@ -17,6 +19,8 @@ from crosswind.harness.explore.state import gaps_of
 from crosswind.harness.scripted import App
 from crosswind.reports.account import Effect
 
+T = TypeVar("T")
+
 
 class Rig:
     """Starts the cluster when it is needed, and learns each case once on it.
@@ -24,6 +28,7 @@ class Rig:
     confirmed: the names of the findings so far
     patient:   the links whose callers never give up. probed: the checks that are made only once
     gaps:      the data that cannot be read or reset, also on earlier clusters
+    learned:   what was expected of each case, also on earlier clusters
     keeps_cluster: whether the cases have ids and snapshots of this cluster, so that no other cluster can run them
     """
 
@@ -41,6 +46,8 @@ class Rig:
         self._expected: dict[str, Expected] = {}
         self._runs = Runs()
         self.gaps: list[str] = []
+        self.learned: dict[str, list[Expected]] = defaultdict(list)
+        self._hopeless: set[str] = set()
 
     def running(self) -> App:
         """Return the cluster, and start it if it does not run. Raises NotJudged."""
@@ -65,10 +72,32 @@ class Rig:
             self.cluster.look_for_strangers(closely=True)
             try:
                 self._expected[case.title] = self._learn(case)
+                self.learned[case.title].append(self._expected[case.title])
             finally:
                 self.cluster.look_for_strangers(closely=False)
         self.bench.case = self._expected[case.title].case
         return self._expected[case.title]
+
+    def renewing(self, work: Callable[[], T]) -> T:
+        """Do some work, and again on a fresh cluster if what `prepare` has made, such as a token, may have expired."""
+        if not self.rules.prepare or self.keeps_cluster:
+            return work()
+        self.running()
+        self.bench.recovery.has_failed = False
+        try:
+            return work()
+        except (NotJudged, LeftOut) as error:
+            problem = str(error).partition(" since ")[0]
+            if not self.bench.recovery.has_failed or problem in self._hopeless:
+                raise
+        self.verify()
+        self.cluster.end()
+        try:
+            return work()
+        except (NotJudged, LeftOut) as error:
+            if str(error).startswith(problem):
+                self._hopeless.add(problem)
+            raise
 
     @timed("learning")
     def _learn(self, case: Case) -> Expected:

@@ -167,7 +167,7 @@ class CaseRunner:
         restarts, is_gone = len(self.cluster.app.restarts), False
         self._faulted, self.rig.has_unverified_trials = [], True
         expected.suspected, expected.was_hurried = [], False
-        self.bench.late_tables, self.bench.waited_s = set(), 0.0
+        self.bench.late_kinds, self.bench.waited_s = set(), 0.0
         try:
             trial.finding = run(trial)
         except Crashed as error:
@@ -237,12 +237,14 @@ class CaseRunner:
         # Runs whose work goes on after the reply are slow, so they are many only where something has broken.
         quick_runs = 0 if bench.is_late else max(_SMALL_POOL, int(0.5 / (expected.alone[0].seconds + 0.01)))
         runs = _POOL if self._is_repeating else max(1, min(_POOL, quick_runs)) if is_thorough else 1
+        late_kinds = {*bench.late_kinds}
         try:
             broken = judge.stays_alive(runs, is_known_to_break=is_known)
-        except Spoiled:
+        except Spoiled as spoiled:
             if not self._is_fresh:
                 raise
-            broken = None
+            broken = judge.fails_early(str(spoiled))
+        bench.late_kinds = late_kinds
         if broken and finding:
             bench.restart(bench.programs)
         return broken.beside(finding) if broken else finding

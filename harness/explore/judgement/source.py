@@ -14,6 +14,7 @@ from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
 from crosswind.harness.explore.judgement.chance import beside_controls
+from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.judgement.planner import CasePlanner
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.runner import MOST_ATTEMPTS, UNSTEADY, CaseRunner
@@ -98,15 +99,15 @@ class CaseSource:
         return number if self.case.is_likely else number + 1
 
     def next(self) -> Plan | None:
-        self._source = self._source or self._begin()
-        return self._source.next()
+        self._source = self._source or self._shared.rig.renewing(self._begin)
+        return self._shared.rig.renewing(self._source.next)
 
     def _begin(self) -> FaultSource | RaceSource:
         shared, runner, title = self._shared, self.runner, self.case.title
         whole, progress, options = shared.result, shared.progress, shared.rig.options
         progress.doing("learning what it does without faults")
         try:
-            expected = self._expected = runner.expected
+            expected = runner.expected
         finally:
             shared.note_side_effects(self.case.name)
         self.entry.changes = expected.changes
@@ -123,9 +124,12 @@ class CaseSource:
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         assert self._source
-        return self._source.attempt(plan, made)
+        return self._shared.rig.renewing(partial(self._source.attempt, plan, made))
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
+        return self._shared.rig.renewing(partial(self._confirm, plan, failed))
+
+    def _confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         assert self._source
         confirm, confirmed = partial(self._source.confirm, plan), self._shared.rig.confirmed
         for _ in range(MOST_ATTEMPTS):
@@ -206,10 +210,17 @@ class CaseSource:
         self._shared.progress.say(case_line(self.entry))
 
     def _merge(self) -> None:
-        whole, result, comparison = self._shared.result, self._result, self._expected.comparison
+        whole, result = self._shared.result, self._result
         for it in result.account:
             is_shared = it.unit == ASSUMPTIONS or it.case == it.reason
             whole.account.enter(it if is_shared else replace(it, case=f"{self.case.title}: {it.case}"))
+        for expected in self._shared.rig.learned[self.case.title]:
+            self._note_unjudged(expected)
+        whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
+        self.entry.trials = len(result.trials)
+
+    def _note_unjudged(self, expected: Expected) -> None:
+        whole, comparison = self._shared.result, expected.comparison
         whole.note(*comparison.unjudged)
         for pattern in sorted(comparison.left_out, key=str):
             reason = "a timer, a buffer or chance changes that without faults"
@@ -217,11 +228,9 @@ class CaseSource:
                 whole.note(f"{pattern} is left out: {reason}")
             else:
                 whole.account.leave_out(BLIND_SPOTS, pattern, f"{reason}; if it is late work, raise quiet_s")
-        for what, reason in self._expected.blind_spots():
+        for what, reason in expected.blind_spots():
             whole.account.leave_out(BLIND_SPOTS, what, reason)
         whole.masks = sorted({*whole.masks, *comparison.masks.listed()})
-        whole.roles, whole.stopped = result.roles, whole.stopped or result.stopped
-        self.entry.trials = len(result.trials)
 
     def _judge(self, *, is_cut_short: bool) -> None:
         whole, result, entry = self._shared.result, self._result, self.entry

@@ -55,8 +55,8 @@ def locate(
                 hooks.prepare(running())
                 if _is_alike(trial, again := _repeat(trial, runner_of(trial))):
                     return places.with_stacks(replace(again, finding=trial.finding))
-        except Exception as error:  # the verdict stands, whatever happens here
-            return _unknown(trial, f"the trial could not be repeated ({type(error).__name__})")
+        except Exception:  # the verdict stands, whatever happens here
+            return _unknown(trial, "the trial could not be repeated")
         return _unknown(trial, "the trial went another way when it was repeated")
 
     with suppress(Stopped), Limits(False, within_s, _GRACE_S).interrupting():
@@ -102,6 +102,8 @@ class _Hooks:
         # A supervisor in a container may be on another machine than the test.
         if of_test := self._of_test and not isinstance(cluster, StackCluster):
             sitecustomize.listen()
+        while app._session.interrupted:
+            do(app._session.interrupted.pop(0)())
         app.settle()
         unhooked = do(cluster.traps.take_stacks(of_test=of_test))
         if app is not self._prepared and (

@@ -12,17 +12,19 @@ pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("psql"), 
 VOTE = "curl -sS -X POST $URL/vote"
 # The session has expired when the search begins.
 LOG_IN = "j=$(mktemp); curl -sS -c $j -X POST $URL/login; curl -fsS -b $j -X POST $URL/vote; rm $j; sleep 8"
-RACE = "--faults=race"
+RACE, LOST = "--faults=race", "--faults=lose-request"
 
 
-def explored(folder, habit, broken, faults=RACE):
+def explored(folder, habit, broken, faults=RACE, commands=""):
     shutil.copy(Path(__file__).with_name("ticking.py"), folder)
     (folder / "app.toml").write_text(
-        'roles.db = "postgres"\n[roles.api]\nport = 18310\nrun = "$PYTHON ticking.py"\n'
+        f'{commands}roles.db = "postgres"\n[roles.api]\nport = 18310\nrun = "$PYTHON ticking.py"\n'
         f'env = {{ HABIT = "{habit}", BROKEN = "{broken}" }}\n'
     )
     case = "POST /vote+POST /vote" if faults == RACE else "POST /vote"
     flags = [faults, "--fail-fast", "--", "sh", "-c", LOG_IN if habit == "login" else VOTE]
+    if commands:
+        case, flags = "vote", flags[:2]
     command = [sys.executable, "-m", "crosswind", "explore", "app.toml", case, *flags]
     code = subprocess.call(command, cwd=folder)
     [stored] = folder.glob("reports/explorations/2*/exploration.json")
@@ -36,6 +38,9 @@ def explored(folder, habit, broken, faults=RACE):
         ("other-column", RACE, "polls"),
         pytest.param("buffer", RACE, "polls", marks=pytest.mark.long),
         pytest.param("chance", RACE, "jobs", marks=pytest.mark.long),
+        pytest.param("heartbeat", RACE, "polls", marks=pytest.mark.long),
+        pytest.param("total", LOST, "polls", marks=pytest.mark.long),
+        pytest.param("cache", LOST, "polls", marks=pytest.mark.long),
         pytest.param("login", RACE, "polls", marks=pytest.mark.long),
         pytest.param("queue", "--faults=lose-reply", "letters", marks=pytest.mark.long),
     ],
@@ -51,3 +56,31 @@ def test_a_column_that_both_a_timer_and_the_request_change_gives_no_pass(tmp_pat
     _, result = explored(tmp_path, "same-column", "yes")
     assert not result["complete"]
     assert any("polls.votes" in it for it in [*result["gaps"], *(it["problem"] for it in result["cases"])])
+
+
+@pytest.mark.long
+def test_a_row_that_the_request_chooses_by_chance_gives_no_pass(tmp_path):
+    _, result = explored(tmp_path, "any-row", "yes", LOST)
+    assert not result["complete"] and any("counters.votes" in it for it in result["gaps"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("broken", ["yes", ""], ids=["bug", "twin"])
+@pytest.mark.parametrize(("habit", "rule"), [("limit", "alive"), ("cache", "acknowledged")])
+def test_what_a_restart_cures_can_still_be_a_bug(tmp_path, habit, rule, broken):
+    code, result = explored(tmp_path, habit, broken, LOST, f"commands.vote = '{VOTE}'\n")
+    assert [it["rule"] for it in result["findings"]] == ([rule] if broken else [])
+    assert code == bool(broken) and result["trials"]
+
+
+@pytest.mark.long
+def test_a_session_from_prepare_is_renewed_on_a_fresh_cluster(tmp_path):
+    # Only the first cluster's session ends during the search.
+    prepare = (
+        f"curl -sS -c jar -X POST $URL/login; echo >> {tmp_path}/logins; [ $(wc -l < {tmp_path}/logins) = 1 ]"
+        " || psql $DB_URL -c \"update sessions set ends = 'infinity'\""
+    )
+    commands = f"prepare = {json.dumps(prepare)}\ncommands.vote = 'sleep 1; {VOTE} -b jar'\n"
+    code, result = explored(tmp_path, "login", "", LOST, commands)
+    assert code == 0 and result["complete"]
+    assert (tmp_path / "logins").read_text() == "\n\n"

@@ -1,4 +1,4 @@
-"""A service on PostgreSQL with the timer or habit that HABIT names. With BROKEN, its counting loses updates."""
+"""A service on PostgreSQL with the timer or habit that HABIT names. With BROKEN, it has a bug."""
 
 import contextlib
 import itertools
@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 import psycopg
 
 HABIT, BROKEN = os.environ["HABIT"], os.environ["BROKEN"]
-visits, numbers = [], itertools.count()
+visits, numbers, memory = [], itertools.count(), {}
 
 
 def sql(statement, *values):
@@ -38,8 +38,50 @@ def work():
         sql("delete from jobs where id = %s", number)
 
 
+def carelessly(*statement):
+    with contextlib.suppress(*([psycopg.Error] if BROKEN else [])):
+        sql(*statement)
+
+
+def double():
+    """Write through a cache. With BROKEN, a retry doubles again."""
+    votes = memory["votes"] = 2 * memory.get("votes", 1)
+    try:
+        sql("update polls set votes = %s", votes)
+    except psycopg.Error:
+        sql("update polls set votes = %s", 2 * votes if BROKEN else votes)
+
+
+def open_poll():
+    if "is_open" not in memory:
+        carelessly("update polls set age = 1")
+    sql("insert into visits values (1, 'open') on conflict do nothing")
+    sql("insert into jobs values (1, 'announce') on conflict do nothing")
+    memory["is_open"] = True
+
+
+def in_booth():
+    """Admit one voter at a time, and nine in all. With BROKEN, an error leaves the booth locked."""
+    if next(numbers) > 8 or memory.get("is_locked"):
+        raise OverflowError
+    sql("update polls set age = 1")
+    memory["is_locked"] = BROKEN
+    sql("insert into visits values (1, 'booth') on conflict do nothing")
+    memory["is_locked"] = False
+
+
+def on_any_counter():
+    carelessly("update counters set votes = 1 where id = %s", next(numbers) % 3)
+    sql("update polls set age = 1")
+
+
+VOTES = {"total": double, "cache": open_poll, "limit": in_booth, "any-row": on_any_counter}
+
+
 def vote():
-    if HABIT == "queue":
+    if HABIT in VOTES:
+        VOTES[HABIT]()
+    elif HABIT == "queue":
         sql("insert into jobs (kind) values ('letter')")
     elif HABIT == "chance":
         if not (BROKEN and sql("select id from jobs where kind = 'tally'")):
@@ -72,6 +114,8 @@ class Handler(BaseHTTPRequestHandler):
                 vote()
         except psycopg.Error:
             status = 500
+        except OverflowError:
+            status = 429
         self.send_response(status)
         if self.path == "/login":
             self.send_header("Set-Cookie", f"sid={cookie}")
@@ -81,6 +125,7 @@ class Handler(BaseHTTPRequestHandler):
 
 TIMERS = {
     "buffer": (1.2, flush),
+    "heartbeat": (1.5, lambda: sql("insert into visits values (1, 'alive') on conflict do nothing")),
     "queue": (1.0, work),
     "other-column": (0.4, lambda: sql("update polls set age = age + 1")),
     "same-column": (0.1, lambda: sql("update polls set votes = votes + 100")),
@@ -92,6 +137,8 @@ if __name__ == "__main__":
     sql("create table if not exists jobs (id serial primary key, kind text)")
     sql(f"create table if not exists letters (job int {'' if BROKEN else 'unique'})")
     sql("create table if not exists sessions (id text primary key, ends timestamptz)")
+    sql("create table if not exists counters (id int primary key, votes int)")
+    sql("insert into counters values (0, 0), (1, 0), (2, 0) on conflict do nothing")
     if HABIT in TIMERS:
         threading.Thread(target=tick, args=TIMERS[HABIT], daemon=True).start()
     ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Handler).serve_forever()
