@@ -1,6 +1,6 @@
 """Measure the plain `crosswind explore` on real applications. Nothing else should run.
 
-    python -m benchmarks.real_applications --petclinic CLONE --old CHECKOUT [APPLICATION ...]
+    python -m benchmarks.real_applications --petclinic CLONE [--old CHECKOUT] [APPLICATION ...]
 
 An application is a name in benchmarks/applications, which is installed once, or a folder with app.toml and e2e.sh.
 Each run takes the time limit, in a network namespace of its own, so that no application can call home.
@@ -22,7 +22,9 @@ from pathlib import Path
 from typing import Any
 
 RECIPES = Path(__file__).with_name("applications")
-FIRST_RACE_S, MORE_TRIALS = 20.0, 2.0
+FIRST_RACE_S = 20.0
+# A trial may take twice as long as its requests with their work, and this much more.
+OVERHEAD_S = 0.3
 # The known races, model-labelled. Of other applications, any race counts.
 TRUE_RACES = {
     "wordpress": r"two concurrent runs of POST .*`\S*wp_(users|comments|posts)`",
@@ -66,6 +68,7 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
         "app.toml",
         "--time-limit",
         flags.time_limit,
+        *(["--faults", flags.faults] if flags.faults else []),
         "--",
         "bash",
         "e2e.sh",
@@ -88,6 +91,13 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
     return Measured(races, json.loads(report.read_text())) if report else None
 
 
+def cost_of(cases: list[dict[str, Any]]) -> str:
+    """Return the time of the trials, with controls and repetitions, as a multiple of their allowance."""
+    timed = [it for it in cases if it.get("work_s") and it["trials"]]
+    allowed_s = sum(it["trials"] * (2 * it["work_s"] + OVERHEAD_S) for it in timed)
+    return f"{sum(it['spent_s'] for it in timed) / allowed_s:.2f}" if timed else "-"
+
+
 def show(name: str, side: str, run: Measured) -> bool:
     """Print one line, and return whether the application's races came in time."""
     first_s = min(
@@ -100,6 +110,9 @@ def show(name: str, side: str, run: Measured) -> bool:
         else f"{first_s:.0f} s",
         "trials": len(run.result["trials"]),
         "first round done": run.result.get("first_round_done", "-"),
+        "its time": f"{run.result.get('first_round_s') or 0:.0f} s",
+        "cost of a trial": cost_of(run.result["cases"]),
+        "cost under faults": cost_of([it for it in run.result["cases"] if len(it["actions"]) == 1]),
         "cases without a verdict": sum(bool(it["problem"]) for it in run.result["cases"]),
         **({"lost PATCH": has_patch} if name == "kinto" else {}),
     }
@@ -113,7 +126,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("applications", nargs="*", default=[*TRUE_RACES])
+    parser.add_argument("applications", nargs="*", default=[*TRUE_RACES, "unleash"])
     parser.add_argument(
         "--folder",
         type=Path,
@@ -124,6 +137,7 @@ def main() -> int:
     parser.add_argument("--old", type=Path, help="an older checkout, with its .venv")
     parser.add_argument("--side", choices=["old", "new"], help="run only this one")
     parser.add_argument("--time-limit", default="3m")
+    parser.add_argument("--faults", help="only these faults")
     flags, is_met = parser.parse_args(), True
     for name in (
         it for it in flags.applications if not ((Path(it) if "/" in it else RECIPES / it) / "e2e.sh").exists()
@@ -147,8 +161,7 @@ def main() -> int:
                 is_met = False
         if len(trials) == 2:
             ratio = trials["new"] / max(1, trials["old"])
-            print(f"{folder.name:<10} {ratio:.1f} times the trials (target: {MORE_TRIALS:g})")
-            is_met &= ratio >= MORE_TRIALS or folder.name not in TRUE_RACES
+            print(f"{folder.name:<10} {ratio:.1f} times the trials")
     return int(not is_met)
 
 

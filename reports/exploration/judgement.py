@@ -52,6 +52,8 @@ class CaseResult:
 
     changes: the tables that the case changes when no fault is injected
     problem: why the verdict is unknown or vacuous
+    work_s:  how long its actions take in series without faults, until their last change
+    spent_s: the time of its trials, with their controls and repetitions
     """
 
     name: str
@@ -60,6 +62,8 @@ class CaseResult:
     trials: int = 0
     validity: Validity = Validity.UNKNOWN
     problem: str = ""
+    work_s: float = 0.0
+    spent_s: float = 0.0
 
 
 @dataclass(repr=False)

@@ -305,7 +305,7 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     return [
         it
         for it in facts
-        if it.table not in tables and it.kind != "touch" and it.change.store not in ("file", "amqp")
+        if it.table not in tables and it.kind != "touch" and it.change.store not in ("file", "rabbitmq")
     ]
 
 

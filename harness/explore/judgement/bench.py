@@ -50,6 +50,8 @@ class Run:
     seconds: float = 0.0
     # The state after the first of two actions.
     halfway: State = ()
+    # The time from the start of the last action to its last change.
+    work_s: float = 0.0
 
 
 class Bench:
@@ -83,7 +85,7 @@ class Bench:
         self._unawaited: dict[str, set[str]] = {}
         # Those whose work went on after a poll.
         self._queuing: set[str] = set()
-        self._is_restless = False
+        self._is_restless, self._changed_s = False, 0.0
         self.idle: list[Message] = []
         self.timed, self.late_kinds, self.waited_s = Noise(), set[Kind](), 0.0
         self.polled: dict[str, set[str]] = {}
@@ -256,7 +258,7 @@ class Bench:
                 max(began_s + within_s, changed_s + self.quiet_s) if stay_s is None else changed_s + stay_s
             )
             if now_s >= min(until_s, last_s):
-                self._is_restless = now_s < until_s
+                self._is_restless, self._changed_s = now_s < until_s, changed_s
                 self.waited_s += now_s - began_s
                 return state
             time.sleep(_POLL_S)
@@ -298,7 +300,8 @@ class Bench:
             states.append(self._await_work(action, is_known, until_s if is_known is is_end else 0.0))
             if self._is_restless and self.watch_idle(start):
                 return self.run(actions, start, is_end, is_halfway)
-        run = Run(tuple(replies), states[-1], calls, [*self.traffic.messages], took_s, states[0])
+        work_s = self._changed_s - began_s
+        run = Run(tuple(replies), states[-1], calls, [*self.traffic.messages], took_s, states[0], work_s)
         self.probes[tuple(actions), id(start)] = run
         return run
 

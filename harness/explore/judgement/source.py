@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
+from statistics import fmean
 
 from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.faults.points import Selection
@@ -111,6 +112,9 @@ class CaseSource:
         finally:
             shared.note_side_effects(self.case.name)
         self.entry.changes = expected.changes
+        self.entry.work_s = sum(
+            fmean(run.work_s for run in expected.runs_of([it])) for it in self.case.actions
+        )
         self._result = result = Exploration(
             whole.system, title, False, shared.command(self.case), whole.seed, whole.allow_gaps,
             allowed_links=whole.allowed_links, blocking_links=whole.blocking_links,
@@ -124,10 +128,15 @@ class CaseSource:
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
         assert self._source
-        return self._shared.rig.renewing(partial(self._source.attempt, plan, made))
+        return self._timed(partial(self._source.attempt, plan, made))
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
-        return self._shared.rig.renewing(partial(self._confirm, plan, failed))
+        return self._timed(partial(self._confirm, plan, failed))
+
+    def _timed(self, work: Callable[[], Attempt]) -> Attempt:
+        began_s, made = time.monotonic(), self._shared.rig.renewing(work)
+        self.entry.spent_s += time.monotonic() - began_s
+        return made
 
     def _confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         assert self._source
