@@ -77,10 +77,12 @@ def test_what_a_restart_cures_can_still_be_a_bug(tmp_path, habit, rule, broken):
 def test_a_session_from_prepare_is_renewed_on_a_fresh_cluster(tmp_path):
     # Only the first cluster's session ends during the search.
     prepare = (
-        f"curl -sS -c jar -X POST $URL/login; echo >> {tmp_path}/logins; [ $(wc -l < {tmp_path}/logins) = 1 ]"
+        f"curl -sS -c jar -X POST $URL/login; echo >> {tmp_path}/out/logins; [ $(wc -l < {tmp_path}/out/logins) = 1 ]"
         " || psql $DB_URL -c \"update sessions set ends = 'infinity'\""
     )
-    commands = f"prepare = {json.dumps(prepare)}\ncommands.vote = 'sleep 1; {VOTE} -b jar'\n"
+    commands = (
+        f"may_write = ['out']\nprepare = {json.dumps(prepare)}\ncommands.vote = 'sleep 1; {VOTE} -b jar'\n"
+    )
     code, result = explored(tmp_path, "login", "", LOST, commands)
     assert code == 0 and result["complete"]
-    assert (tmp_path / "logins").read_text() == "\n\n"
+    assert (tmp_path / "out/logins").read_text() == "\n\n"

@@ -64,7 +64,6 @@ def in_booth():
     """Admit one voter at a time, and nine in all. With BROKEN, an error leaves the booth locked."""
     if next(numbers) > 8 or memory.get("is_locked"):
         raise OverflowError
-    sql("update polls set age = 1")
     memory["is_locked"] = BROKEN
     sql("insert into visits values (1, 'booth') on conflict do nothing")
     memory["is_locked"] = False
