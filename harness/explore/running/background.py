@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from crosswind.harness.explore.running.pollers import Pollers
@@ -23,16 +23,18 @@ class Background:
     """Watches all exchanges of a cluster, also those between two runs.
 
     began_s: the time from which the exchanges count theirs
-    has_timers: whether a statement has come again, a while later, with no request in between
     ticking: the statements that were seen to write again and again while the application was left alone
     """
 
     def __init__(self, workers: Collection[str] = (), began_s: float = 0.0) -> None:
         self.pollers, self._began_s, self.ticking = Pollers(workers), began_s, set[Statement]()
-        self.has_timers = self._has_replied = False
+        self._has_replied = False
         self._since_reply: dict[Statement, float] = {}
         self._in_flight: set[int] = set()
         self._unprompted: set[Statement] = set()
+        self._recurring: set[Statement] = set()
+        # By the first message of an action: the statements that its runs did not have equally often.
+        self._uneven: dict[str, set[Statement]] = defaultdict(set)
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
         for it in records:
@@ -46,7 +48,13 @@ class Background:
             elif not self._in_flight and _is_work(it):
                 self._unprompted.add((role, it.statement))
                 first_s = self._since_reply.setdefault((role, it.statement), it.time_s)
-                self.has_timers |= self._has_replied and it.time_s > first_s + _RECURS_S
+                if self._has_replied and it.time_s > first_s + _RECURS_S:
+                    self._recurring.add((role, it.statement))
+
+    @property
+    def has_timers(self) -> bool:
+        """Tell whether a statement has come again, a while later, with no request in between."""
+        return bool(self._recurring)
 
     def end_run(self) -> None:
         """Forget the requests that a fault has left without a reply."""
@@ -64,7 +72,11 @@ class Background:
             writes = [
                 {statement_of(it) for it in run if it.side == "reply" and not it.harmless} for run in runs
             ]
-            own |= {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
+            even = {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
+            # Two runs of equal length often have as many ticks, so the runs of earlier cases count too.
+            uneven = self._uneven[next((it.label for it in runs[0] if it.source == CLIENT), "")]
+            uneven |= self._recurring - even
+            own |= even - uneven
             own |= set.intersection(*writes) - self.ticking
         return self._unprompted - own
 

@@ -32,6 +32,19 @@ def test_only_what_comes_between_requests_and_is_no_part_of_each_run_is_backgrou
     assert background.beside([runs]) == {("api", "timer's read")}
 
 
+def test_a_timer_stays_background_when_later_runs_have_it_equally_often():
+    def seen(source, side, text="", time_s=0):
+        return replace(
+            Seen(0, 0, source, "db", side, text, 1, "", False, None, statement=text), time_s=time_s
+        )
+
+    background, both = Background(), run("timer's read", "shared read")
+    ticks = [seen("api", "request", it, at) for it in ("timer's read", "shared read") for at in (1, 2)]
+    background.watch([seen("client", "reply"), *ticks], {})
+    assert background.beside([[both, run("shared read")]]) == {("api", "timer's read")}
+    assert background.beside([[both, both]]) == {("api", "timer's read")}
+
+
 class WithExtra(Simulated):
     """Beside the first request of A, the gate holds one more."""
 
