@@ -232,6 +232,7 @@ def test_the_workers_are_ready_and_one_of_them_made_the_bucket(cluster: Cluster)
         assert ("Bucket made" in said) == (worker == "worker-aws-1"), worker
 
 
+@pytest.mark.long
 def test_data_outlives_a_restart_and_a_kill(cluster: Cluster) -> None:
     etag = cluster.store().put_object(Bucket="pipeline-data", Key="kept", Body=b"kept")["ETag"]
     for harm in (["restart", "--timeout=5"], ["kill", "minio"]):

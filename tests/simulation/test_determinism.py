@@ -20,16 +20,16 @@ from crosswind.harness.search.replay import PartedError, replay
 from crosswind.nemesis.schedule import draw
 
 ROOT = Path(__file__).parents[2]
-SEEDS = 500
 HASH_SEEDS = ("0", "1", "4711")
 
 
 @pytest.mark.slow
-def test_five_hundred_seeds_have_the_same_traces_in_three_processes() -> None:
+@pytest.mark.parametrize("seeds", [50, pytest.param(500, marks=pytest.mark.long)])
+def test_seeds_have_the_same_traces_in_three_processes(seeds: int) -> None:
     """Sets and dictionaries of objects are in another order in each of them."""
     processes = [
         subprocess.Popen(
-            [sys.executable, "-m", "tests.simulation.traces", "1", str(SEEDS)],
+            [sys.executable, "-m", "tests.simulation.traces", "1", str(seeds)],
             cwd=ROOT,
             env=os.environ | {"PYTHONHASHSEED": hash_seed},
             stdout=subprocess.PIPE,
@@ -39,8 +39,8 @@ def test_five_hundred_seeds_have_the_same_traces_in_three_processes() -> None:
     ]
     traces = [process.communicate()[0].splitlines() for process in processes]
     assert [process.returncode for process in processes] == [0, 0, 0]
-    assert len(traces[0]) == SEEDS
-    assert len(dict.fromkeys(line.split()[1] for line in traces[0])) == SEEDS, "every seed goes its own way"
+    assert len(traces[0]) == seeds
+    assert len(dict.fromkeys(line.split()[1] for line in traces[0])) == seeds, "every seed goes its own way"
     assert traces[0] == traces[1] == traces[2]
     assert all(line.endswith("[]") for line in traces[0]), "a correct system breaks no promise"
 

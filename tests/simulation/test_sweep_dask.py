@@ -60,6 +60,7 @@ def _wait_for_workers(address: str, count: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_every_seed_counts_once_though_a_worker_dies(
     cluster: tuple[str, list[subprocess.Popen[bytes]]],
 ) -> None:

@@ -95,6 +95,7 @@ def test_a_killed_harness_leaves_nothing_and_another_cluster_never_notices(
     assert left_of(running.project) == []
 
 
+@pytest.mark.long
 def test_what_a_killed_supervisor_left_is_removed_when_it_is_asked_for(harness: Harness) -> None:
     """As every run asks before it starts. What is in use stays."""
     other = harness.faulty()
@@ -166,6 +167,7 @@ def test_attached_it_begins_anew_and_leaves_the_cluster_up_and_healed(sim: str, 
     fastest(lambda: measure(f"{sim}-{one}", three, count=5).median_ms, below=100)
 
 
+@pytest.mark.long
 def test_attached_it_sees_no_other_run_s_objects_and_runs_no_older_image(
     sim: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
