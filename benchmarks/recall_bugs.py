@@ -13,6 +13,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from crosswind.checkers.transactions.consistency import ANOMALIES
 from crosswind.nemesis import NEMESES
 from crosswind.reports.hunt.journal import Failure
 
@@ -29,6 +30,11 @@ class Alarm(Struct):
     @property
     def is_loss(self) -> bool:
         return self.failure.name.symptom == "lost-write"
+
+    @property
+    def breaks_lists(self) -> bool:
+        """Return whether `txn` has failed. It reports a lost append as a cycle, or as two incompatible reads."""
+        return self.workload == "txn" and self.failure.name.symptom in ANOMALIES
 
     @property
     def is_wrong(self) -> bool:
@@ -83,8 +89,10 @@ BUGS = (
         "etcd 14370: a single node answers before it writes its log",
         "etcd-3.4.16",
         "etcd-3.4.23",
-        "a single node loses a write after a kill or a power loss",
-        lambda it: it.is_loss and it.nodes == 1 and it.restarts in ({"kill"}, {"power-off"}),
+        "a single node loses a write, or fails txn, after a kill or a power loss",
+        lambda it: (
+            (it.is_loss or it.breaks_lists) and it.nodes == 1 and it.restarts in ({"kill"}, {"power-off"})
+        ),
     ),
     Bug(
         "PySyncObj 201: term and vote are forgotten at a restart",
