@@ -26,6 +26,7 @@ from crosswind.nemesis.nemesis import Aimed
 from crosswind.nemesis.network.latency import Latency
 from crosswind.nemesis.operator.maintenance import Maintenance
 from crosswind.nemesis.pairs import DURING, OTHERS, Pair, kinds_in
+from crosswind.nemesis.process.clock import Clock
 from crosswind.nemesis.process.kill import Kill
 from crosswind.nemesis.process.stop import Stop
 from crosswind.reports.hunt.journal import (
@@ -189,6 +190,8 @@ class Chooser:
         had_no_effect = outcome.ending == "vacuous" and not outcome.faults
         if not outcome.stall_s and not mix.turns:
             in_vain = {*map(_family, outcome.unproven or (mix.nemeses if had_no_effect else ()))}
+            if self._space.is_sharded:  # only one node may read the time, and a pair visits them all
+                in_vain.discard(Clock.name)
             # One crash point that never came says nothing against the others.
             has_points = any(_family(it) == CRASH_POINT for it in (*self._tried, *outcome.faults_tried))
             self._in_vain.update(in_vain - {CRASH_POINT} if has_points else in_vain)

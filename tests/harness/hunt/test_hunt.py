@@ -528,3 +528,13 @@ def test_another_anomaly_of_transactions_in_a_repeat_is_the_same_finding(again, 
     summary = hunted(model, nemeses=("kill",), time_s=200)
     assert len(summary.findings) == findings
     assert ("also showed as" in frequency(summary.findings[0])) == (findings == 1)
+
+
+def test_a_clock_that_one_shard_never_reads_still_joins_pairs():
+    def unread(attempt, schedule):
+        others = tuple(it for it in attempt.mix.nemeses if it != "clock")
+        is_hit = "clock" in attempt.mix.nemeses
+        return is_hit and Outcome(attempt, "yes", faults=len(others), effective=others, unproven=("clock",))
+
+    runs = mixes(hunted(unread, system=SHARDED, time_s=120, seed=101))
+    assert "clock" in runs[2].nemeses and any("during-clock@same" in it for it in runs[3].turns)
