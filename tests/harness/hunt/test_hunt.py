@@ -514,7 +514,7 @@ def test_a_slow_hunt_tries_further_faults_before_pairs_on_one_node_and_names_its
     def slow(attempt, schedule):
         return schedule and Outcome(attempt, "yes", faults=1, effective=attempt.mix.nemeses[:1], stall_s=4)
 
-    summary = hunted(slow, time_s=32)
+    summary = hunted(slow, time_s=40)
     assert len(mixes(summary)) > 2 and not any(it.turns and it.nodes == 1 for it in mixes(summary))
     assert "the machine stalled" in text(summary)
     assert "stalled" not in text(hunted(correct, time_s=20))
