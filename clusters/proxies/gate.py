@@ -210,6 +210,7 @@ class Gate:
     def unasked(self, nodes: Collection[str]) -> list[Facts]:
         """Describe the requests that these nodes have sent by themselves: how long ago, and over how long a time."""
         waiting = {it.link[0] for it in self._taps.open if it.listens or (it.asked and may_block(it.asked))}
+        waiting.update(self._taps.unasked.pushed_s)
         return [
             _facts(_Request(tap, exchange, True, "done"))
             | {

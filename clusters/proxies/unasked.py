@@ -15,6 +15,8 @@ if TYPE_CHECKING:
 
 # How many requests of a node are kept, and how many bytes tell two apart. In Redis these include the key.
 _KEPT, _HEAD_BYTES = 30, 48
+# A pushed message has no end, as a job has. After this time, it no longer explains a request that came before it too.
+_PUSH_S = 0.5
 
 
 class Sent(NamedTuple):
@@ -27,11 +29,15 @@ class Sent(NamedTuple):
 
 
 class Unasked:
-    """The latest requests of each node that no call, job or pushed message explains."""
+    """The latest requests of each node that no call, job or pushed message explains.
+
+    pushed_s: {node: when it last got a pushed message}
+    """
 
     def __init__(self) -> None:
         self._sent: dict[str, dict[object, Sent]] = defaultdict(dict)
         self._has_job: set[str] = set()
+        self.pushed_s: dict[str, float] = {}
 
     def __iter__(self) -> Iterator[Sent]:
         return (it for sent in self._sent.values() for it in sent.values())
@@ -41,8 +47,12 @@ class Unasked:
         exchange, (node, server) = piece.exchange, tap.link
         if exchange.routine:
             return
-        if exchange.outcome == "pushed" or may_block(exchange):
-            if exchange.outcome in ("pushed", "ok"):
+        if exchange.outcome == "pushed":
+            self.pushed_s[node] = time.monotonic()
+            return
+        if may_block(exchange):
+            self.pushed_s.pop(node, None)
+            if exchange.outcome == "ok":
                 self._has_job.add(node)
                 self._sent.pop(node, None)
             elif exchange.outcome:
@@ -58,6 +68,8 @@ class Unasked:
             (server, exchange.title, exchange.statement, head),
             time.monotonic(),
         )
+        if node in self.pushed_s and (key not in sent or now_s < self.pushed_s[node] + _PUSH_S):
+            return
         earlier = sent.pop(key, None)
         sent[key] = Sent(tap, exchange, earlier.first_s if earlier else now_s, now_s)
         if len(sent) > _KEPT:

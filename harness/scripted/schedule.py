@@ -82,6 +82,7 @@ class Choice:
     early: the periodic workers that are not ready, since nothing has changed for them, but that could take a step
     overtakers: if the step has started its function, the actors that could go before its first request
     delays: which of the marks SLOW_PUSH and QUEUED fit the step
+    resting: the previous actor, if it is a periodic worker that could begin another round
     """
 
     actor: str
@@ -98,6 +99,7 @@ class Choice:
     early: tuple[str, ...] = ()
     overtakers: tuple[str, ...] = ()
     delays: str = ""
+    resting: str = ""
 
     @property
     def turn(self) -> str:
@@ -141,6 +143,7 @@ class Trace:
     idle: (node, request label) for the polls of workers that have no job
     passed: (role, label) of the background statements that were not held
     missed_timer: whether the order has waited for a timer in vain
+    chores: what the workers that had a request ready have sent by themselves before
     """
 
     choices: list[Choice] = field(default_factory=list)
@@ -157,6 +160,7 @@ class Trace:
     passed: set[tuple[str, str]] = field(default_factory=set)
     sleepers: list[Sleeper] = field(default_factory=list)
     missed_timer: bool = False
+    chores: list[Facts] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -324,6 +328,8 @@ class Schedule:
         if not (running or self._deliveries()) and (retry := self._retries(last := self._running)):
             code = NAMES[kinds[NAMES.index(last)]] if last in self._functions else self._link(retry)
             choice.poll = last, code, self._label(retry)
+        elif self._running in {*able} - {*ready, *slow, *choice.early, *self._functions}:
+            choice.resting = self._running
         is_switch, self._running = bool(running or slow) and actor != self._running, actor
         self._start(actor)
         choice.request = None if mark == STARTS else self._next(actor)
@@ -508,6 +514,8 @@ class Schedule:
             if not self._next(actor := self._spell(facts["source"], 1)):
                 is_worker = facts["source"] in self._stage.workers
                 trace.sleepers.append(Sleeper(actor, facts, is_worker, trace.calls, len(trace.choices)))
+            elif facts["source"] in self._stage.workers:
+                trace.chores.append(facts)
 
     def _await_jobs(self, workers: set[str]) -> None:
         """Wait until each of the given workers, which have just received a job, sends its first request.

@@ -298,22 +298,19 @@ def found_line(finding: Finding) -> str:
 
 
 def merged(result: Judgement) -> list[str]:
-    """Return sentences that say how many cases were skipped as unnecessary, and why."""
+    """Return sentences that say how many cases were skipped as unnecessary, and why.
+
+    Trials are not among them: `last_round` counts the assumed repeats, and the others do not apply.
+    """
     sizes: dict[tuple[str, str], int] = {}
     for it in result.account:
         if (
             it.effect is Effect.NONE
             and it.tried < it.size
-            and it.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS)
+            and it.unit not in (ASSUMED, ASSUMPTIONS, BLIND_SPOTS, FAULTS, PAIRS, ORDERS)
         ):
             sizes[it.unit, it.reason] = sizes.get((it.unit, it.reason), 0) + it.size - it.tried
-    own = {key: size for key, size in sizes.items() if key[0] not in (FAULTS, PAIRS, ORDERS)}
-    lines = [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in own.items()]
-    if (rest := sum(sizes.values()) - sum(own.values()) - result.account.count(ASSUMED).tried) > 0:
-        lines.append(
-            f"not tried: {count(rest, 'more trial')}, assumed to repeat others or not to apply; the report says why"
-        )
-    return lines
+    return [f"{unit} that were not explored ({size:,}): {reason}" for (unit, reason), size in sizes.items()]
 
 
 def _with_flags(gap: str) -> str:

@@ -23,7 +23,7 @@ CHANGED = " at a new answer"
 _COUNTING: dict[str | None, bool | Literal["changed"]] = {None: False, DISTINCT: True, CHANGED: "changed"}
 # The units of an exploration's account. A blind spot is traffic whose faults cannot even be listed.
 FAULTS, STATES, BLIND_SPOTS = "faults", "crash states", "blind spots"
-SAME_POLL = "each repeats a poll that changed nothing, with the same request and reply"
+SAME_POLL = "each repeats a poll that changed nothing, or a call of a loop that varies in length"
 PAIRS, ORDERS, CASES = "pairs of faults", "orders", "cases"
 # Faults that hit a timer after the scenario's checks; and what even a complete exploration takes for granted.
 AT_TIMERS, ASSUMPTIONS = "faults at timers", "assumptions"

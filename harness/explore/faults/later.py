@@ -11,12 +11,27 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from crosswind.harness.explore.faults.points import Name, Repeat, Selection, name_of
+from crosswind.harness.explore.faults.points import (
+    IRREGULAR,
+    LAST_OF_SERIES,
+    Name,
+    Repeat,
+    Selection,
+    name_of,
+)
 from crosswind.harness.explore.faults.recovery import Call, calls_in
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.runner import LATER_RUNS, FailsWithoutFault, Runner, later_runs
 from crosswind.reports.account import Account
-from crosswind.reports.exploration.result import BLIND_SPOTS, FAULTS, Exploration, Message, Point, Trial
+from crosswind.reports.exploration.result import (
+    BLIND_SPOTS,
+    FAULTS,
+    SAME_POLL,
+    Exploration,
+    Message,
+    Point,
+    Trial,
+)
 
 _LOST = "the trials had this exchange, but more runs without a fault did not, so it got none; raise recover_s"
 _SHIFTS = "some runs have more exchanges of this name, so the faults may have missed one"
@@ -61,6 +76,9 @@ class LaterExchanges:
         self._seen_after: dict[tuple[Call, int, bool], int] = {}
         # The new calls that came before a fault or after the recovery from it, each with its first trial.
         self._unexplained: dict[Call, Point] = {}
+        # The calls of loops that vary in length, and the exchanges of each in the longest run beyond the plan.
+        self._loops = {call for call, most in self._most.items() if most == math.inf and call not in timers}
+        self._lengths, self._longer = counts[0] | counts[-1], dict[Call, list[Message]]()
 
     def note(self, point: Point, made: Attempt) -> None:
         """Record the exchanges of a trial."""
@@ -72,6 +90,20 @@ class LaterExchanges:
             renamed = {(it.source, it.target, it.label) for it in run if it.exchange in exchanges}
             for call in new | renamed | self._unusual(run) | self._reworded(run):
                 self._seen_after.setdefault((call, _counts(run)[call], is_next), max(made.runs, LATER_RUNS))
+        lengths = _counts(made.next_run)
+        for call in sorted(self._loops & {*(lengths - self._lengths)}):
+            exchanges = {it.exchange for it in made.next_run if call in calls_in([it])}
+            self._longer[call] = [it for it in made.next_run if it.exchange in exchanges]
+        self._lengths |= lengths
+
+    def plan_longer_loops(self, selection: Selection, immortal: Collection[str]) -> None:
+        """Leave the further exchanges of a loop to the last round. An equal answer may hide that it ends there."""
+        while self._longer:
+            points = selection.plan([self._longer.popitem()[1]], immortal, Account())
+            last = max((it.nth for it in points), default=0)
+            self._assumed += [
+                Repeat(it, SAME_POLL, LAST_OF_SERIES if it.nth == last else IRREGULAR) for it in points
+            ]
 
     def plan(self, runner: Runner, selection: Selection, result: Exploration) -> list[Point]:
         """Return fault points for the exchanges that first appeared in trials, but also occur without a fault.

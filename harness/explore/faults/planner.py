@@ -44,6 +44,7 @@ class ScenarioPlanner:
 
     def later(self, selection: Selection) -> list[Point]:
         self._progress.doing("looking for exchanges of later runs")
+        self._later.plan_longer_loops(selection, self._runner.immortal())
         return self._later.plan(self._runner, selection, self._result)
 
     def record(self, point: Point, made: Attempt) -> None:

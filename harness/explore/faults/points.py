@@ -184,7 +184,7 @@ class Selection:
                 account.leave_out(
                     FAULTS, f"{fault} {place}, its repeats", SAME_POLL, Effect.NONE, series.repeats
                 )
-                repeats += series.skipped_by(fault)
+                repeats += series.skipped_by(fault, is_endless=series.name in polls)
             is_tried = any(taken[fault, label, series.name, series.first_run] for fault in faults)
             if series.shifts and is_tried and not series.routine:
                 account.leave_out(BLIND_SPOTS, place, _SHIFTS)
@@ -384,15 +384,21 @@ class _Series:
         fewest = min(map(len, self.runs))
         return IRREGULAR if nth > fewest else LAST_OF_SERIES if nth == fewest else ANY
 
-    def skipped_by(self, fault: str) -> Iterator[tuple[Repeat, Message]]:
-        """Yield a fault for each repeated poll that is not among `numbers`."""
+    def skipped_by(self, fault: str, *, is_endless: bool) -> Iterator[tuple[Repeat, Message]]:
+        """Yield a fault for each repeated poll that is not among `numbers`.
+
+        If a loop varies in length, a run that reaches its highest number probably ends there.
+        """
         source, target, _, label = self.name
         tried = set() if self.distinct else {*self.numbers}
         longest = max(self.runs, key=len)
         for nth, message in enumerate(longest, 1):
             if (message.is_repeat or not self.numbers) and nth not in tried:
                 point = Point(fault, source, target, label, nth, False, self.first_run)
-                yield Repeat(point, SAME_POLL, self.rank(nth)), message
+                rank = self.rank(nth)
+                if not is_endless:
+                    rank = LAST_OF_SERIES if nth == len(longest) else max(rank, ANY)
+                yield Repeat(point, SAME_POLL, rank), message
 
 
 def _series(
@@ -423,7 +429,8 @@ def _series(
             )
             yield from _new_answers(name, changes, routine=routine, of_polls=False)
             continue
-        whole, seen = seen, [[it for it in run if not it.is_repeat] for run in seen]
+        whole = [run for run in seen if run or not min(counts)]  # there may be no first run
+        seen = [[it for it in run if not it.is_repeat] for run in seen]
         count = max(map(len, seen))
         shifts = min(map(len, seen)) < count and any(len({it.variant for it in run}) > 1 for run in seen)
         numbers = [*range(1, count + 1)]

@@ -41,6 +41,7 @@ NOT_SEEN_TO_GIVE_UP = "was not seen to give up"
 ALIKE = "an equal function starts there in another order"
 _MID_RETRY = "the others go on in the middle of a long retry, as they do near its end in another order"
 _IDLE_ROUND = "a worker has found nothing to do, and the rest is as in an order without that"
+_SAME_ROUND = "a periodic worker does nothing new in a second round over the same data"
 _BESIDE_A_TIMER = (
     "an order that waits for a timer is slow, and one switch at a request is assumed to show its races"
 )
@@ -266,9 +267,12 @@ class Orders:
                         spent[at], _RANKS[TO_ITS_END], next(self._numbers), seen, at, turn, False, assumption
                     )
                 )
-            for actor in (it for it in choice.early if it != choice.actor and not self.fault):
+            workers = dict.fromkeys(choice.early, assumption) | (
+                {} if assumption else {choice.resting: _SAME_ROUND}
+            )
+            for actor in (it for it in workers if it not in ("", choice.actor) and not self.fault):
                 switches, rank = spent[at] + bool(choice.running), order.rank + _EARLY
-                self._add(Order(switches, rank, next(self._numbers), seen, at, actor, False, assumption))
+                self._add(Order(switches, rank, next(self._numbers), seen, at, actor, False, workers[actor]))
             for actor in (it for it in (*choice.ready, *choice.alike) if it != choice.actor):
                 is_switch = choice.running not in ("", actor)
                 if spent[at] + is_switch > self._most:

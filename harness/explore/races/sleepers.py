@@ -5,10 +5,13 @@ Such a timer gets orders of its own, which begin by waiting for it. The other or
 
 from __future__ import annotations
 
+import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from crosswind.clusters.facts import Facts
+from crosswind.harness.explore.races.timers import Timers
+from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.scripted.schedule import NAMES, PATIENCE_S, TIMER_S, Sleeper, Trace
 from crosswind.reports.account import Effect
 
@@ -19,12 +22,12 @@ _Kind = tuple[str, str, str]
 class Sleepers:
     """Decides which timers to wait for.
 
-    conflicts: tells whether a request conflicts with a step of a function
-    of_services: whether the timers of roles with a port count too
+    is_thorough: whether to count also the timers of services and of polling workers, and reads without a known conflict
     """
 
-    def __init__(self, conflicts: Callable[[Facts], bool], *, of_services: bool) -> None:
-        self._conflicts, self._of_services = conflicts, of_services
+    def __init__(self, timers: Timers, *, is_thorough: bool) -> None:
+        self._conflicts, self._may_see, self._is_thorough = timers.conflicts, timers.may_see, is_thorough
+        self._chores: dict[_Kind, Facts] = {}
         self._runs, self._asleep, self._stepped = 0, Counter[str](), Counter[_Kind]()
         self._wanted: dict[_Kind, Sleeper] = {}
         # The requests that came in an order that waited, and the actors that have such orders in a call of `together`.
@@ -50,6 +53,7 @@ class Sleepers:
             self._came |= _own_steps(trace) & self._wanted.keys()
             return
         self._runs += 1
+        self._chores |= {_kind(it): it for it in trace.chores if self._is_thorough and self._conflicts(it)}
         self._asleep.update({it.actor for it in trace.sleepers})
         self._stepped.update(_own_steps(trace))
         for it in filter(self._is_timer, trace.sleepers):
@@ -60,13 +64,17 @@ class Sleepers:
 
     def _is_timer(self, it: Sleeper) -> bool:
         # On a busy machine, a quick timer is late now and then.
-        if 4 * self._asleep[it.actor] < self._runs or not self._conflicts(it.facts):
+        if 4 * self._asleep[it.actor] < self._runs:
             return False
+        if not self._conflicts(it.facts):
+            return (
+                self._is_thorough and it.is_worker and not it.facts["awaits_work"] and self._may_see(it.facts)
+            )
         recurs = bool(it.facts["span_s"] > PATIENCE_S)
         if it.is_worker:
             return recurs or not it.facts["awaits_work"]
         # What a service sends in every run is the work after its answer.
-        return self._of_services and recurs and self._stepped[_kind(it.facts)] < self._runs
+        return self._is_thorough and recurs and self._stepped[_kind(it.facts)] < self._runs
 
     def left_out(self) -> Iterator[tuple[str, Effect]]:
         """Yield (sentence, effect on coverage) for each timer that no order has met."""
@@ -76,7 +84,24 @@ class Sleepers:
                 f"{it.actor} uses the same data by itself, but did not within {TIMER_S:g} s, so its orders were not"
                 " tried; let its timer fire more often"
             )
-            yield sentence, Effect.INCOMPLETE if it.is_worker else Effect.NONE
+            if self._conflicts(it.facts):
+                yield sentence, Effect.INCOMPLETE if it.is_worker else Effect.NONE
+
+    def between_polls(self, cluster: Cluster) -> Iterator[str]:
+        """Yield a gap if a worker has a slow timer beside its quick poll.
+
+        A request that no order had may also belong to its start or to a job, so it must come again in an idle cluster.
+        """
+        unmet = {(cluster.hide(it[1]), it[2]) for it in self._chores.keys() - {*self._stepped, *self._came}}
+        if not (unmet and cluster.is_running):
+            return
+        cluster.traffic.read()
+        until_s = time.monotonic() + TIMER_S
+        while time.monotonic() < until_s:
+            time.sleep(PATIENCE_S)
+            if sent := next((it for it in cluster.traffic.read() if (it.label, it.statement) in unmet), None):
+                yield f"{sent.source} sends {sent.label} between its polls, and no order had that; run it at every poll"
+                return
 
 
 def _awaits_timer(trace: Trace) -> bool:

@@ -59,6 +59,7 @@ _POLLS = "an actor that seemed to poll let the others go first, so not every num
 _ASSUMED = (
     "an actor's code between two requests runs without a switch",
     "a request is atomic, unless it is SQL that both reads and writes",
+    "what a program sets up in memory on first use has no race, since each order follows a warm-up run",
     "a role that serves calls or jobs has no timer, unless one fired twice during the search",
     "after `together`, no order matters for reads, for the test's own threads, or for a service that has a call",
 )
@@ -103,7 +104,7 @@ class RaceSource:
         # The trials that passed, with their steps, to show the nearest beside a failure.
         self._passed: list[Trial] = []
         self._timers, self._spent_s = Timers(), 0.0
-        self._sleepers = Sleepers(self._timers.conflicts, of_services=ends_at_failure)
+        self._sleepers = Sleepers(self._timers, is_thorough=ends_at_failure)
         self._first_run: list[Choice] = []
         self._has_finished, self.first_round_left = False, 1
         self._last = LastRound(result, progress, options)
@@ -191,6 +192,8 @@ class RaceSource:
                 orders.leave_out(orders.take(), reason)
         for sentence, effect in (*self._timers.left_out(), *(() if reason else self._sleepers.left_out())):
             self._result.account.leave_out(BLIND_SPOTS, sentence, sentence, effect)
+        for sentence in () if reason else self._sleepers.between_polls(self._runner.cluster):
+            self._gap(sentence)
         steps = [step for it in self._passed for step in it.steps if not step.is_push]
         for actor in sorted({it.actor for it in steps} - {it.actor for it in steps if it.link}):
             self._gap(f"{actor} made no request through the proxies; connect to app.address(role)")

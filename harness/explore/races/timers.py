@@ -55,6 +55,11 @@ class Timers:
             places = {it for it in self._touched if it[0] == facts["target"]}
         return any(facts["writes"] or self._touched[it] for it in places)
 
+    def may_see(self, facts: Facts) -> bool:
+        """Tell whether a request reads where a function writes. Views, joins, scans and further keys hide what."""
+        written = {server for (server, _), writes in self._touched.items() if writes}
+        return not facts["writes"] and facts["target"] in written
+
     def left_out(self) -> Iterator[tuple[str, Effect]]:
         """Yield (sentence, effect on coverage) for each background step that did not occur again.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import math
 import time
 from collections.abc import Callable, Collection, Iterator
 
@@ -21,7 +22,7 @@ from crosswind.harness.scripted import App, Crashed, NoEffect, NotInTime
 from crosswind.harness.scripted.blocks import Block
 from crosswind.nemesis.nemesis import CLIENT
 from crosswind.reports.exploration.grouping import symptoms_of
-from crosswind.reports.exploration.result import RECOVER_S, Message, Outcome, Point, Trial
+from crosswind.reports.exploration.result import RECOVER_S, SAME_POLL, Message, Outcome, Point, Trial
 
 # A system has recovered when it has sent nothing new for this long.
 CALM_S = 0.05
@@ -30,10 +31,12 @@ MOST_CALM_ROUNDS = 40
 PATIENCE_S = 2.0
 # How many runs at least wait for an exchange that only some runs have.
 LATER_RUNS = 10
+# How many runs wait for a loop of varying length to reach the number of a fault.
+_LOOP_RUNS = 6
 WATCH_S = 0.5
-# The real labels, the names that come after the scenario has returned, those with first runs, `recover_s`, and the
-# regular calls.
-Knowledge = tuple[dict[str, str], set[Name], set[Name] | None, float, set[Call]]
+# The real labels, the names that come after the scenario has returned, those with first runs, `recover_s`, the
+# regular calls, and the idle polls.
+Knowledge = tuple[dict[str, str], set[Name], set[Name] | None, float, set[Call], set[Name]]
 
 
 class FailsWithoutFault(Exception):
@@ -66,6 +69,7 @@ class Runner:
         # The names seen after the scenario had returned, but for idle polls; and when it last returned.
         self._late: set[Name] = set()
         self._returned_s = 0.0
+        self._polls: set[Name] = set()
         # The same names, but also those of first runs. None: no run has been watched yet.
         self._ever_late: set[Name] | None = None
         self.faulted: list[Message] = []
@@ -97,11 +101,11 @@ class Runner:
     @property
     def knowledge(self) -> Knowledge:
         """Return the data learned from runs without faults. A runner in another process needs this data for trials."""
-        return {**self.cluster.labels}, self._late, self._ever_late, self.recover_s, self.regular
+        return {**self.cluster.labels}, self._late, self._ever_late, self.recover_s, self.regular, self._polls
 
     @knowledge.setter
     def knowledge(self, known: Knowledge) -> None:
-        labels, self._late, self._ever_late, self.recover_s, self.regular = known
+        labels, self._late, self._ever_late, self.recover_s, self.regular, self._polls = known
         self.cluster.labels |= labels
 
     @property
@@ -151,7 +155,7 @@ class Runner:
         ):
             time.sleep(CALM_S)
             again += self.cluster.traffic.read()
-        polls = {name_of(it) for it in again if it.is_repeat}
+        self._polls = polls = {name_of(it) for it in again if it.is_repeat}
         self._late -= polls
         self._ever_late = self._ever_late and self._ever_late - polls
         return again
@@ -188,7 +192,12 @@ class Runner:
         if plan.repeats and self.cluster.was_hit:
             self.cluster.end()
         expected = {it for it in self.regular if self._lasts.get(it, True)}
-        trial = self.trial(plan.point, run_again=True, expected=expected, tries=1 if plan.assumption else 2)
+        name = plan.point.source, plan.point.target, *plan.point.message
+        is_in_loop = plan.assumption == SAME_POLL and not (
+            plan.point.first_run or name in self._late | self._polls
+        )
+        tries = _LOOP_RUNS if is_in_loop else 1 if plan.assumption else 2
+        trial = self.trial(plan.point, run_again=True, expected=expected, tries=tries, waits=not is_in_loop)
         made = Attempt(trial, self.faulted, self.next_run, self.messages, self.runs)
         if trial.outcome is Outcome.FAIL and self.cluster.is_running:
             with contextlib.suppress(Crashed):  # the next run reports that
@@ -207,26 +216,35 @@ class Runner:
         return made
 
     def trial(
-        self, point: Point, *, run_again: bool = False, expected: Collection[Call] = (), tries: int = 2
+        self,
+        point: Point,
+        *,
+        run_again: bool = False,
+        expected: Collection[Call] = (),
+        tries: int = 2,
+        waits: bool = True,
     ) -> Trial:
         """Run the scenario with the fault at `point`. Retry if the fault hits nothing.
 
         run_again: also check the next run, which has no fault. expected: the calls that must recur after the fault
+        waits: whether the exchange may come after the scenario has returned. If not, further tries get that time
         """
+        wait_s = self.patience_s if waits and not point.later else 2 * CALM_S
         if not point.first_run:
             self.ensure_cluster()
         self.cluster.expect_roles(point)
+        until_s = math.inf if waits or point.later else time.monotonic() + self.patience_s
         for attempt in later_runs(2 * self.recover_s, 2 * LATER_RUNS) if point.later else range(tries):
             if point.first_run:
                 self.cluster.start()
             else:
                 self._await_stragglers(point)
             with self._recording(Trial(point)) as trial:
-                self._inject(point, trial, run_again, idles=bool(point.distinct) and attempt > 0)
+                self._inject(point, trial, run_again, wait_s, idles=bool(point.distinct) and attempt > 0)
                 if expected and trial.hit:
                     since = calls_in(self.messages[len(self.faulted) :])
                     self._expect(trial, {*expected} - since, self.recover_s)
-            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and attempt):
+            if trial.outcome is not Outcome.NOT_HIT or (trial.hit and attempt) or time.monotonic() > until_s:
                 break
         return trial
 
@@ -248,11 +266,11 @@ class Runner:
             self._expect(trial, {*expected} - calls_in(self.cluster.traffic.messages), within_s)
         return trial if trial.error else None
 
-    def _inject(self, point: Point, trial: Trial, run_again: bool, *, idles: bool) -> None:
+    def _inject(self, point: Point, trial: Trial, run_again: bool, wait_s: float, *, idles: bool) -> None:
         faults: list[Block] = []
         returned = False
         try:
-            with self.cluster.faults(trial, 2 * CALM_S if point.later else self.patience_s) as faults:
+            with self.cluster.faults(trial, wait_s) as faults:
                 if idles:
                     self._await_poll(point)
                 for _ in range(point.runs):

@@ -17,13 +17,15 @@ import crosswind
 from crosswind.clusters.proxies.gate import script_keys
 from crosswind.clusters.proxies.lock_waits import blocked_client
 from crosswind.harness.explore.faults.later import LaterExchanges
-from crosswind.harness.explore.faults.points import Selection
-from crosswind.harness.explore.running.attempt import Plan
+from crosswind.harness.explore.faults.points import LAST_OF_SERIES, Selection
+from crosswind.harness.explore.races.orders import Orders
+from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.search import stopping
 from crosswind.harness.explore.search.assumed import LastRound
 from crosswind.harness.explore.search.jobs import Jobs
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.search.progress import Progress
+from crosswind.harness.scripted.schedule import Choice
 from crosswind.reports.account import Account
 from crosswind.reports.exploration import text
 from crosswind.reports.exploration.result import ASSUMED, Exploration, Message, Outcome, Point, Trial
@@ -281,12 +283,13 @@ def unhurried(kind, version):
 
 def reserve(app, key):
     with connect(app) as db:
+        db.publish("news", key)
         app.together(lambda: db.hset("stock", mapping={"ordered": key, "reserved": key}))
     assert not connect(app, direct=True).exists("alarm")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("kind", ["worker", "between-jobs", "thread"])
+@pytest.mark.parametrize("kind", ["worker", "between-jobs", "thread", "subscriber"])
 def test_an_order_waits_for_a_slow_timer(kind):
     [name] = failures(reserve, "race", unhurried(kind, "broken"), switches=1)
     assert ":2 A:1" in name
@@ -377,3 +380,70 @@ def test_the_last_call_of_a_wait_loop_that_may_write(is_correct):
     except crosswind.ExplorationFailed as error:
         result = error.result
     assert [it.outcome for it in result.trials] == [Outcome.OK if is_correct else Outcome.FAIL]
+
+
+def loop(length, **facts):
+    return [
+        Message(0, "api", "jobs", side, label, at, "http", False, None, **facts)
+        for at in range(length)
+        for side, label in (("request", "GET /job"), ("reply", "GET /job -> 200"))
+    ]
+
+
+def test_a_loop_that_trials_show_to_be_longer_goes_to_the_last_round():
+    later = LaterExchanges(loop(3), [loop(3), loop(4)], (), assumed := [])
+    for length, ends in ((4, []), (6, [6]), (5, [6])):
+        later.note(
+            Point("lose-reply", "api", "jobs", "GET /job"), Attempt(Trial(None), next_run=loop(length))
+        )
+        later.plan_longer_loops(Selection("lose-reply", "", "", 10, ""), ())
+        assert [it.point.nth for it in assumed if it.rank == LAST_OF_SERIES] == ends
+
+
+@pytest.mark.parametrize(("polls", "last"), [((), 9), ([("api", "jobs", "reply", "GET /job -> 200")], 7)])
+def test_a_wait_that_gives_up_is_tried_at_its_highest_number(polls, last):
+    runs = [loop(2) + loop(it, is_repeat=True)[4:] for it in (7, 9)]
+    Selection("lose-reply", "", "", 10, "").plan(runs, (), Account(), (), polls, assumed := [])
+    assert [it.point.nth for it in assumed if it.rank == LAST_OF_SERIES] == [last]
+
+
+def test_a_worker_gets_a_second_round_in_the_last_round():
+    orders = Orders(1, Account())
+    steps = [Choice("A", ("A",), ""), Choice("w", ("w",), ""), Choice("A", ("A",), "", resting="w")]
+    orders.tried(orders.take(), steps)
+    assert not orders and [*map(str, orders.assumed)] == ["A:1 w:2"]
+
+
+@pytest.mark.long
+def test_a_worker_acts_on_what_two_rounds_have_seen():
+    def scenario(app, key):
+        with connect(app) as db:
+            app.together(lambda: [db.set("draft", key), db.delete("draft")])
+            assert not db.exists("alarm")
+
+    [name] = failures(scenario, "race", unhurried("between-polls", "correct"), switches=1, assumed="all")
+    assert "worker:3" in name
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("version", ["broken", "correct"])
+@pytest.mark.filterwarnings("ignore::crosswind.IncompleteExploration")
+def test_a_timer_between_polls_is_a_gap_and_work_at_the_start_is_none(version):
+    def scenario(app, key):
+        with connect(app) as db:
+            app.together(lambda: [db.hset("stock", "seen", key), db.set("seen", key)], lambda: db.get("seen"))
+
+    gaps = crosswind.explore(unhurried("between-polls", version), scenario, "race", switches=1).gaps
+    assert any("HGET" in it for it in gaps) if version == "broken" else not gaps
+
+
+@pytest.mark.long
+def test_an_order_waits_for_a_timer_whose_conflict_is_hidden():
+    def scenario(app, key):
+        with connect(app) as db:
+            db.hset("next", mapping={"ordered": key, "reserved": key})
+            app.together(lambda: db.rename("next", "stock"))
+            assert not db.exists("alarm")
+
+    [name] = failures(scenario, "race", unhurried("worker", "broken"), switches=1)
+    assert ":2 A:1" in name

@@ -27,7 +27,20 @@ def count_stock():
         if len({*(db.hmget("stock", names) if is_correct else (db.hget("stock", it) for it in names))}) > 1:
             db.set("alarm", 1)
         print("ready", flush=True)
-        db.brpop("jobs", 0.8) if kind == "between-jobs" else time.sleep(600 if kind == "rare" else 0.8)
+        if kind == "between-polls":
+            poll(600 if is_correct else 4)
+        else:
+            db.brpop("jobs", 0.8) if kind == "between-jobs" else time.sleep(600 if kind == "rare" else 0.8)
+
+
+def poll(seconds):
+    """Raise the alarm for a job that is still a draft at the next poll."""
+    until_s, before = time.monotonic() + seconds, None
+    while time.monotonic() < until_s:
+        if (draft := db.get("draft")) and draft == before:
+            db.set("alarm", 1)
+        before = draft
+        time.sleep(0.05)
 
 
 class Votes(BaseHTTPRequestHandler):
@@ -45,6 +58,9 @@ class Votes(BaseHTTPRequestHandler):
 if __name__ == "__main__":
     kind, version, server, *listen = sys.argv[1:]
     db, hasty, is_correct = connect(), connect(1), version == "correct"
+    if kind == "subscriber":
+        (news := db.pubsub()).subscribe("news")
+        news.get_message(timeout=10)
     if kind != "votes":
         threading.Thread(target=count_stock).start()
     for host, port in (it.split(":") for it in listen):
