@@ -58,6 +58,8 @@ PATIENCE_S, BUSY_S = 0.25, 10.0
 RESTLESS_S = 2.0
 # How long an order that begins with a role's start waits for its timer.
 TIMER_S = 5.5
+# How long a push may follow the reply to its sender. The threads of an external server cannot be watched.
+_PUSH_S = 0.05
 MOST_STEPS = 2_000
 # How long a poll may go on alone before it is cut off. Common leases and timeouts are longer.
 MOST_POLLS, POLLING_S = 200, 4.0
@@ -339,6 +341,8 @@ class Schedule:
         before = self._pushes
         self._go(choice, step, able)
         if choice.request and not choice.request.facts["harmless"]:
+            if choice.label.startswith(("PUBLISH", "NOTIFY")) and not (choice.mark or self._joined):
+                self._await_push(before, _PUSH_S)
             marks = {SLOW_PUSH: "pushed", QUEUED: "jobs"}
             choice.delays = "".join(mark for mark, it in marks.items() if self._pushes[it] > before[it])
 
@@ -386,9 +390,7 @@ class Schedule:
         request.is_kept, self._moved = False, request.actor
         self._stage.steer("catch" if mark == SLOW_PUSH else "withdraw", request.facts["target"])
         self._rest([number])
-        until_s = time.monotonic() + PATIENCE_S
-        while self._pushes == before and not self.is_stopped and time.monotonic() < until_s:
-            self._rest(wait_s=_LOOK_S)
+        self._await_push(before, PATIENCE_S)
         self._stage.steer("pass", "")
         if mark == QUEUED and self._pushes["jobs"] > before["jobs"]:
             self._doubt(
@@ -396,6 +398,11 @@ class Schedule:
             )
         self._trace.left |= self._pushes == before
         self._settle()
+
+    def _await_push(self, before: Facts, within_s: float) -> None:
+        until_s = time.monotonic() + within_s
+        while self._pushes == before and not self.is_stopped and time.monotonic() < until_s:
+            self._rest(wait_s=_LOOK_S)
 
     def _deliver(self, actor: str) -> None:
         waiting = self._waiting

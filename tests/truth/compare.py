@@ -101,6 +101,10 @@ def compare(program, servers, name="", **options):
     gaps = [] if result.complete else result.gaps or ["the result names no gap"]
     if "acquire(None)" in program.source or "await_flag" in program.source:  # these polls have no limit
         gaps = [it for it in gaps if NOT_SEEN_TO_GIVE_UP not in it]
+    if program.period == 2 and not program.excuse:
+        # One of the two first runs has the later part. They cannot show that it always comes whole, so this gap is
+        # right. All outcomes are still required.
+        gaps = [it for it in gaps if "their number varies" not in it]
     return Comparison(
         name, program, required, reached, impossible, gaps, alarm, len(result.trials), result.seconds
     )
@@ -112,7 +116,10 @@ def compare_seed(seed, servers, **options):
     comparison = compare(program, servers, _name(seed), **options)
     if seed // len(FAMILIES) % 5 == 4 and not program.excuse and (bugs := _bugs(comparison)):
         bug = Random(seed).choice(sorted(bugs))
-        comparison.unreported = "" if explored(program, servers, bug, **options)[0].failures else bug
+        result = explored(program, servers, bug, **options)[0]
+        # The interpreter counts a prompt push as a switch, while the search has it in its first run.
+        is_first = program.trigger == "push" and "the bug" in result.baseline.error
+        comparison.unreported = "" if result.failures or is_first else bug
     return comparison
 
 
