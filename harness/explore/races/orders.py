@@ -449,16 +449,21 @@ def _are_plain_writes(first: Choice, second: Choice) -> bool:
 
 
 def only_in_first_run(first: Sequence[Choice], later: Sequence[Choice]) -> Iterator[str]:
-    """Yield the functions' writes that follow a read of their data, and that a later run has less often."""
+    """Yield the functions' writes that a later run has less often, and that may follow a check.
+
+    The check is a read of their data, or a look into memory that has kept another function from the same write.
+    """
     steps = [[it for it in run if it.is_request and it.actor in {*NAMES}] for run in (first, later)]
     more, read = Counter(it.label for it in steps[0]) - Counter(it.label for it in steps[1]), set[_Access]()
+    actors = {it.actor for it in steps[0]}
     for choice in steps[0]:
+        is_spared = len(actors) > more[choice.label]
         for server, table, writes in _accesses(choice):
             if not writes:
                 read.add((server, table, True))
             elif (
                 choice.label in more
-                and (server, table, True) in read
+                and ((server, table, True) in read or (is_spared and table is not None))
                 and not choice.label.startswith("COMMIT")
             ):
                 yield choice.label

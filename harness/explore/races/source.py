@@ -59,7 +59,7 @@ _POLLS = "an actor that seemed to poll let the others go first, so not every num
 _ASSUMED = (
     "an actor's code between two requests runs without a switch",
     "a request is atomic, unless it is SQL that both reads and writes",
-    "what a program sets up in memory on first use has no race, since each order follows a warm-up run",
+    "what a program sets up on first use without a write has no race, since each order follows a warm-up run",
     "a role that serves calls or jobs has no timer, unless one fired twice during the search",
     "after `together`, no order matters for reads, for the test's own threads, or for a service that has a call",
 )
@@ -326,8 +326,8 @@ class RaceSource:
             self._orders.await_timer(sleeper.actor, trace.choices[: sleeper.at])
         for label in only_in_first_run(self._first_run, trace.choices):
             self._gap(
-                f"only the first run had {label} after a read of its data, so that race was not tried;"
-                " let the scenario reset the data"
+                f"only the first run had {label}, so its races were not tried;"
+                " let the scenario reset that state, or set it up before `together`"
             )
         self._first_run = []
 

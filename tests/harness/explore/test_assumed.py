@@ -322,11 +322,16 @@ def test_only_one_call_on_a_link_has_a_timeout(version):
 
 
 @pytest.mark.slow
-def test_a_race_of_the_first_run_is_a_gap():
+@pytest.mark.parametrize("checks_memory", [False, True])
+def test_a_race_of_the_first_run_is_a_gap(checks_memory):
+    ready = set()
+
     def scenario(app, key):
         def salt():
             with connect(app) as db:
-                db.exists("salt") or db.set("salt", crosswind.new_key())
+                if not (app in ready if checks_memory else db.exists("salt")):
+                    db.set("salt", crosswind.new_key())
+                    ready.add(app)
                 return db.get("salt")
 
         assert len({*app.together(salt, salt)}) == 1
