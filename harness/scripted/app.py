@@ -425,6 +425,20 @@ def start_early(
     return successor
 
 
+def without_delay(make_app: Callable[[], App]) -> App:
+    """Return an `App` whose links add no delay. A request may have hundreds of statements, and a migration far more."""
+    app = make_app()
+    make = app._make
+
+    def made(directory: Path) -> Any:
+        if isinstance(cluster := make(directory), SystemCluster):
+            cluster.delay_s = 0.0
+        return cluster
+
+    app._make = made
+    return app
+
+
 def cancel_early_start(app: App) -> None:
     """Stop the roles that `start_early` has started, unless the app has since been entered with `with`."""
     early, app._early = app._early, None

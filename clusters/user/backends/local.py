@@ -45,6 +45,7 @@ class SystemCluster(Members, Versions, HasPoints):
     """
 
     name = "local"
+    delay_s = DELAY_S
     capabilities = Members.capabilities | {"reset", "lose-reply", "close", "delay-request", "points"}
 
     def __init__(
@@ -145,7 +146,7 @@ class SystemCluster(Members, Versions, HasPoints):
             "open_doors",
             nodes=list(self.nodes),
             ports=dict(self.layout.ports),
-            delay_s=DELAY_S,
+            delay_s=self.delay_s,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
             harmless=([harmless] if isinstance(harmless, str) else list(harmless)) + of_roles,

@@ -30,7 +30,7 @@ from crosswind.clusters.machine import host
 from crosswind.clusters.machine.supervisor_client import Supervision
 from crosswind.clusters.proxies.listeners import CLIENT
 from crosswind.clusters.user.backends.compose import copy_logs
-from crosswind.clusters.user.backends.local import DELAY_S, STALL_LIMIT_S, SystemCluster
+from crosswind.clusters.user.backends.local import STALL_LIMIT_S, SystemCluster
 from crosswind.clusters.user.base import POLL_S
 from crosswind.clusters.user.forwarding import Forwarding
 from crosswind.clusters.user.layout import Layout
@@ -134,7 +134,7 @@ class StackCluster(SystemCluster):
             certificate=self.stack.certificate,
             tells_refusals=bool(self._enclosure),
             harmless=[harmless] if isinstance(harmless, str) else list(harmless),
-            delay_s=DELAY_S,
+            delay_s=self.delay_s,
             stall_limit_s=STALL_LIMIT_S,
             seed=self._seed,
         )

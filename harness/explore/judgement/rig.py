@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from crosswind.checkers.verdict import Validity
@@ -17,6 +18,7 @@ from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.search.options import Options
 from crosswind.harness.explore.state import gaps_of
 from crosswind.harness.scripted import App
+from crosswind.harness.scripted.app import without_delay
 from crosswind.reports.account import Effect
 
 T = TypeVar("T")
@@ -37,7 +39,11 @@ class Rig:
     def __init__(self, new_app: Callable[[], App], rules: Rules, options: Options) -> None:
         # The caller gets a little more than half of the time limit to give up, and other requests get the rest.
         late_s = min(options.late_s or rules.timeout_s, 0.6 * rules.timeout_s)
-        self.cluster, self.rules, self.options = Cluster(new_app, late_s), rules, options
+        self.cluster, self.rules, self.options = (
+            Cluster(partial(without_delay, new_app), late_s),
+            rules,
+            options,
+        )
         self.patience_s = (options.watch_s or WATCH_S) + PATIENCE_S
         self.keeps_cluster = self.has_unverified_trials = False
         self.confirmed: set[str] = set()

@@ -121,7 +121,8 @@ class CaseSource:
         )  # fmt: skip
         note_unseen(runner.cluster, result, [it for run in expected.alone for it in run.messages])
         if self.is_race:
-            has_files = any(it.store in ("file", "sqlite") for run in expected.serial for it in run.state)
+            judged = (it.change for run in expected.serial for it in expected.comparison.view(run.state))
+            has_files = any(it.store in ("file", "sqlite") for it in judged)
             return RaceSource(runner, result, progress, options, ends_at_failure=False, has_files=has_files)
         planner = CasePlanner(runner, result, is_thinned=shared.is_thinned)
         return FaultSource(runner, planner, shared.selection, result, progress, options, shared.costs)
