@@ -66,9 +66,9 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
         str(crosswind),
         "explore",
         "app.toml",
+        *flags.case,
         "--time-limit",
         flags.time_limit,
-        *(["--faults", flags.faults] if flags.faults else []),
         "--",
         "bash",
         "e2e.sh",
@@ -137,7 +137,7 @@ def main() -> int:
     parser.add_argument("--old", type=Path, help="an older checkout, with its .venv")
     parser.add_argument("--side", choices=["old", "new"], help="run only this one")
     parser.add_argument("--time-limit", default="3m")
-    parser.add_argument("--faults", help="only these faults")
+    parser.add_argument("--case", action="append", default=[], help="explore only this request or race")
     flags, is_met = parser.parse_args(), True
     for name in (
         it for it in flags.applications if not ((Path(it) if "/" in it else RECIPES / it) / "e2e.sh").exists()
