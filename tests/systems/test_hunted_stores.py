@@ -35,8 +35,11 @@ LIMITS = {
     feed.Feed: ("nodes=3", "kill", "stop"),
     leaderless.Leaderless: (),
 }
-# {a broken store: the flags that it needs}. Few systems promise to survive bit-rot, so a hunt adds it only if asked.
-FLAGS = {broken: ["--include=bit-rot"] * (scene.nemesis == "bit-rot") for scene, _, broken, _ in BROKEN}
+# {a broken store: the flags that it needs}. Few systems promise to survive bit-rot or wipe, so a hunt must be asked.
+FLAGS = {
+    broken: [f"--include={scene.nemesis}"] if scene.nemesis in ("bit-rot", "wipe") else []
+    for scene, _, broken, _ in BROKEN
+}
 FLAGS |= {leaderless.StampsByWallClock: [], leaderless.LosesOneSlot: [], leaderless.EvictsWhenIdle: []}
 
 WITHOUT_FAULTS = (leaderless.LosesOneSlot, leaderless.EvictsWhenIdle)
