@@ -217,7 +217,7 @@ class Taps:
         self._log: deque[Facts] = deque(maxlen=KEPT)
 
     @cached_property
-    def unasked(self) -> Unasked:
+    def unasked(self) -> Unasked[Tap]:
         from crosswind.clusters.proxies.unasked import Unasked
 
         return Unasked()

@@ -5,13 +5,10 @@ from __future__ import annotations
 import time
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import Generic, NamedTuple, Protocol, TypeVar
 
 from crosswind.clusters.proxies.exchanges.exchange import Exchange, Piece
 from crosswind.clusters.proxies.lock_waits import may_block
-
-if TYPE_CHECKING:
-    from crosswind.clusters.proxies.taps import Tap
 
 # How many requests of a node are kept, and how many bytes tell two apart. In Redis these include the key.
 _KEPT, _HEAD_BYTES = 30, 48
@@ -19,30 +16,38 @@ _KEPT, _HEAD_BYTES = 30, 48
 _PUSH_S = 0.5
 
 
-class Sent(NamedTuple):
+class Connection(Protocol):
+    link: tuple[str, str]
+    asked: Exchange | None
+
+
+T = TypeVar("T", bound=Connection)
+
+
+class Sent(NamedTuple, Generic[T]):
     """The latest of some similar requests, with the times of the first and the latest."""
 
-    tap: Tap
+    tap: T
     exchange: Exchange
     first_s: float
     last_s: float
 
 
-class Unasked:
+class Unasked(Generic[T]):
     """The latest requests of each node that no call, job or pushed message explains.
 
     pushed_s: {node: when it last got a pushed message}
     """
 
     def __init__(self) -> None:
-        self._sent: dict[str, dict[object, Sent]] = defaultdict(dict)
+        self._sent: dict[str, dict[object, Sent[T]]] = defaultdict(dict)
         self._has_job: set[str] = set()
         self.pushed_s: dict[str, float] = {}
 
-    def __iter__(self) -> Iterator[Sent]:
+    def __iter__(self) -> Iterator[Sent[T]]:
         return (it for sent in self._sent.values() for it in sent.values())
 
-    def see(self, tap: Tap, piece: Piece, taps: Iterable[Tap]) -> None:
+    def see(self, tap: T, piece: Piece, taps: Iterable[T]) -> None:
         """Note a request or a reply. taps: all open connections"""
         exchange, (node, server) = piece.exchange, tap.link
         if exchange.routine:

@@ -47,6 +47,7 @@ class Rig:
         subject = SimpleNamespace(clients=lambda _: clients)
         plan = SimpleNamespace(
             seed=1,
+            keys=None,
             rate=rate,
             least_rate=rate,
             concurrency=concurrency,
