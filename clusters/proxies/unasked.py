@@ -17,8 +17,10 @@ _PUSH_S = 0.5
 
 
 class Connection(Protocol):
-    link: tuple[str, str]
     asked: Exchange | None
+
+    @property
+    def link(self) -> tuple[str, str]: ...
 
 
 T = TypeVar("T", bound=Connection)

@@ -38,9 +38,9 @@ class Shop(crosswind.System):
         def ask(self, method, path):
             self.http.request(method, path)
             answer = self.http.getresponse()
-            if answer.status != 200:
+            if answer.status != 200 or not (body := answer.read()):  # a kill may cut the answer short
                 raise ConnectionError(answer.reason)  # the payment may have been made
-            return json.load(answer)
+            return json.loads(body)
 
 
 class RepairedShop(Shop):

@@ -332,6 +332,7 @@ def test_a_race_of_the_first_run_is_a_gap(checks_memory):
                 if not (app in ready if checks_memory else db.exists("salt")):
                     db.set("salt", crosswind.new_key())
                     ready.add(app)
+                db.incr(key)  # with one request each, the actors could not overlap
                 return db.get("salt")
 
         assert len({*app.together(salt, salt)}) == 1
