@@ -31,8 +31,8 @@ class Commits:
             any(forbids(it, cycle) for it in split_names(consistency))
             for cycle in ("G0-realtime", "G0-process")
         )
-        # {register: [(value, its writer's process, the index of its completion)]}
-        self._written: defaultdict[Any, list[tuple[Any, int, int]]] = defaultdict(list)
+        # {register: {a value that nothing has replaced yet: (its writer's process, the index of its completion)}}
+        self._written: defaultdict[Any, dict[Any, tuple[int, int]]] = defaultdict(dict)
         # {key: {value: (whether a read must show it or must not, the transaction)}}. A row is its own key.
         self._expected: defaultdict[Any, dict[Any, tuple[bool, int]]] = defaultdict(dict)
 
@@ -45,12 +45,14 @@ class Commits:
                 # A write replaces the initial value, what its transaction has seen, and what a model orders before it.
                 earlier = [
                     old
-                    for old, writer, ended in self._written[key]
+                    for old, (writer, ended) in self._written[key].items()
                     if (self._by_time and ended < index) or (self._by_process and writer == process)
                 ]
                 for old in (None, *earlier, *(seen for _, other, seen in micros[:at] if other == key)):
                     self._expected[key][old] = False, index
-                self._written[key].append((value, process, completion))
+                    self._written[key].pop(old, None)
+                if self._by_time or self._by_process:
+                    self._written[key][value] = process, completion
             elif f != "r":
                 self._expected[key][key] = f == "insert", index
                 if f == "move":

@@ -115,11 +115,13 @@ def compare_seed(seed, servers, **options):
     program = generate(seed)
     comparison = compare(program, servers, _name(seed), **options)
     if seed // len(FAMILIES) % 5 == 4 and not program.excuse and (bugs := _bugs(comparison)):
-        bug = Random(seed).choice(sorted(bugs))
-        result = explored(program, servers, bug, **options)[0]
-        # The interpreter counts a prompt push as a switch, while the search has it in its first run.
-        is_first = program.trigger == "push" and "the bug" in result.baseline.error
-        comparison.unreported = "" if result.failures or is_first else bug
+        while bugs:
+            bugs.remove(bug := Random(seed).choice(sorted(bugs)))
+            result = explored(program, servers, bug, **options)[0]
+            comparison.unreported = "" if result.failures else bug
+            # The interpreter counts a prompt push as a switch, but the first run has it. A trial must find another bug.
+            if not (program.trigger == "push" and "the bug" in result.baseline.error):
+                break
     return comparison
 
 

@@ -159,7 +159,7 @@ class Chooser:
             lacking = _expect_work(example, bench)
             self._lost |= {it.table for it in lacking}
             if updated - self._lost:
-                bench.recovery.forgetful.add(case.name)
+                bench.recovery.forgetful.add(example.action.name)
         for table in sorted({it.table for it in lacking}):
             reason = "it was recorded, but a replay lacks it; if the service remembers it, name that role in `restart`"
             self._account.leave_out(BLIND_SPOTS, f"the work of {example.action.name} in `{table}`", reason)
@@ -301,12 +301,8 @@ def _expect_work(example: Example, bench: Bench) -> list[Fact]:
     ):
         raise LeftOut("it cannot be replayed: it no longer changes the stores")
     facts = without(View(example.facts), bench.noise)
-    # The first request may also compile a template, or declare a queue.
-    return [
-        it
-        for it in facts
-        if it.table not in tables and it.kind != "touch" and it.change.store not in ("file", "rabbitmq")
-    ]
+    lacking, files = [it for it in facts if it.table not in tables and it.kind != "touch"], bench.stores.files
+    return [it for it in lacking if not (files and files.is_muted(it.change))]
 
 
 def _spellings(name: str, cases: Sequence[Case]) -> list[str]:

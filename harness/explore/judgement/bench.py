@@ -183,7 +183,8 @@ class Bench:
     @property
     def restarted(self) -> Sequence[str]:
         """Return the roles that are restarted with each reset."""
-        return self.programs if self.case.name in self.recovery.forgetful else self.rules.restart
+        names = {self.case.name, *(it.name for it in self.case.actions)}
+        return self.programs if names & self.recovery.forgetful else self.rules.restart
 
     @timed("resets")
     def reset(self, start: Snapshot | None, *, restarts: bool = True) -> None:

@@ -25,7 +25,7 @@ class Spoiled(Exception):
 class Recovery:
     """Tries the cheapest steps first, and remembers which one has cured each symptom, such as "answered 429".
 
-    forgetful: the names of the cases whose services are restarted with each reset
+    forgetful: the names of the cases and actions whose services are restarted with each reset
     worn:      the symptoms that were seen to appear in freshly started services, without any fault
     resets:    the number of resets since the last restart
     has_failed: whether no step has helped. The caller clears it

@@ -33,8 +33,8 @@ class Background:
         self._in_flight: set[int] = set()
         self._unprompted: set[Statement] = set()
         self._recurring: set[Statement] = set()
-        # By the first message of an action: the statements that its runs did not have equally often.
-        self._uneven: dict[str, set[Statement]] = defaultdict(set)
+        # By the route and the other statements of an action: those that its runs did not have equally often.
+        self._uneven: dict[object, set[Statement]] = defaultdict(set)
 
     def watch(self, records: Iterable[Seen], roles: Mapping[str, str]) -> None:
         for it in records:
@@ -74,7 +74,8 @@ class Background:
             ]
             even = {it for it, count in counts[0].items() if all(some[it] == count for some in counts)}
             # Two runs of equal length often have as many ticks, so the runs of earlier cases count too.
-            uneven = self._uneven[next((it.label for it in runs[0] if it.source == CLIENT), "")]
+            route = next((it.label for it in runs[0] if it.source == CLIENT), "")
+            uneven = self._uneven[route, frozenset(even - self._recurring)]
             uneven |= self._recurring - even
             own |= even - uneven
             own |= set.intersection(*writes) - self.ticking

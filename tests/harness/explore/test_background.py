@@ -43,6 +43,8 @@ def test_a_timer_stays_background_when_later_runs_have_it_equally_often():
     background.watch([seen("client", "reply"), *ticks], {})
     assert background.beside([[both, run("shared read")]]) == {("api", "timer's read")}
     assert background.beside([[both, both]]) == {("api", "timer's read")}
+    other_form = run("timer's read", "shared read", "its own write")
+    assert not background.beside([[other_form, other_form]])
 
 
 class WithExtra(Simulated):

@@ -8,6 +8,13 @@ from pathlib import Path
 
 import pytest
 
+import crosswind
+from crosswind.harness.explore.judgement.actions import Action, Case
+from crosswind.harness.explore.judgement.rig import Rig
+from crosswind.harness.explore.lines.repeating import _Hooks
+from crosswind.harness.explore.search.options import Options
+from crosswind.harness.explore.search.stopping import Stopped
+
 pytestmark = [pytest.mark.systems, pytest.mark.skipif(not shutil.which("psql"), reason="needs PostgreSQL")]
 VOTE = "curl -sS -X POST $URL/vote"
 # The session has expired when the search begins.
@@ -86,3 +93,41 @@ def test_a_session_from_prepare_is_renewed_on_a_fresh_cluster(tmp_path):
     code, result = explored(tmp_path, "login", "", LOST, commands)
     assert code == 0 and result["complete"]
     assert (tmp_path / "out/logins").read_text() == "\n\n"
+
+
+def test_a_file_that_only_the_recording_writes_is_a_gap(tmp_path):
+    _, result = explored(tmp_path, "receipt", "", LOST)
+    assert not result["complete"] and any("`*.txt`: it was recorded" in it for it in result["gaps"])
+
+
+@pytest.fixture
+def rig():
+    worker = crosswind.Program(["sh", "-c", "echo ready; sleep 600"], ready="ready")
+    rig = Rig(
+        lambda: crosswind.start(db=crosswind.Redis(), worker=worker), crosswind.Rules(), Options(seed=1)
+    )
+    rig.running()
+    yield rig
+    rig.cluster.end()
+
+
+def test_a_request_that_needs_restarts_gets_them_in_its_races_too(rig):
+    cached, other = Action("cached", print), Action("other", print)
+    rig.bench.recovery.forgetful.add(cached.name)
+    rig.bench.case = Case((other, cached))
+    assert rig.bench.restarted == ["worker"]
+    rig.bench.case = Case((other, other))
+    assert not rig.bench.restarted
+
+
+def test_links_add_no_delay(rig):
+    assert rig.running()._session.cluster.delay_s == 0
+
+
+def test_an_order_that_the_time_limit_has_cut_ends_before_lines_are_located(rig):
+    app = rig.running()
+    with pytest.raises(Stopped), app.in_order():
+        raise Stopped
+    _Hooks(set(), of_test=False).prepare(app)
+    with pytest.raises(crosswind.NoEffect, match="nothing in its block"), app.in_order():
+        pass

@@ -7,6 +7,7 @@ import secrets
 import threading
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import psycopg
 
@@ -74,7 +75,19 @@ def on_any_counter():
     sql("update polls set age = 1")
 
 
-VOTES = {"total": double, "cache": open_poll, "limit": in_booth, "any-row": on_any_counter}
+def with_receipt():
+    if not next(numbers):
+        Path("receipt.txt").write_text("voted")
+    count()
+
+
+VOTES = {
+    "receipt": with_receipt,
+    "total": double,
+    "cache": open_poll,
+    "limit": in_booth,
+    "any-row": on_any_counter,
+}
 
 
 def vote():
