@@ -128,8 +128,10 @@ class Connection(socketserver.StreamRequestHandler):
 
 
 def get(key):
-    file = Path(key)
-    return json.loads(file.read_text()) if file.exists() else [[0, ""], None]
+    try:
+        return json.loads(Path(key).read_text())
+    except (FileNotFoundError, ValueError):  # the next write replaces a damaged file
+        return [[0, ""], None]
 
 
 def put(key, value):

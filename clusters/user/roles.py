@@ -38,8 +38,8 @@ class Roles(Described, Supervised):
     """A base class for clusters of local processes. A subclass fills `_places` before it starts the roles."""
 
     bind_hint = (
-        "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost;"
-        ' or say network = "hosts"'
+        "; nodes share one machine, so each must bind node.listen[…], not 0.0.0.0 or localhost,"
+        ' and set SO_REUSEADDR; or say network = "hosts"'
     )
 
     def __init__(self, system: Any, seed: int, nodes: Sequence[str], data_dir: Path) -> None:

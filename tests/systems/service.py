@@ -205,4 +205,5 @@ class Connection(socketserver.StreamRequestHandler):
 if __name__ == "__main__":
     STATE, LOCK = State(sys.argv[2:]), Lock()
     host, port = sys.argv[1].split(":")
+    socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer((host, int(port)), Connection).serve_forever()

@@ -26,6 +26,7 @@ class Count(socketserver.StreamRequestHandler):
             self.wfile.write(b"%d\\n" % len(added))
 
 added, (host, port) = [], sys.argv[1].split(":")
+socketserver.ThreadingTCPServer.allow_reuse_address = True
 socketserver.ThreadingTCPServer((host, int(port)), Count).serve_forever()
 """
 

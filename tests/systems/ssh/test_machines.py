@@ -32,14 +32,15 @@ def test_etcd_passes_with_sudo_behind_a_jump_host_on_the_oldest_python(bed, tmp_
         lacking("etcd", "etcd", "etcd is not installed")
     bed.names(3)
     ssh = "n1,admin@behind-n2,behind-n3"
-    faults = [("partition", "isolate-random", CUT, 1.0, 3.0), ("kill", "one", KILLED, 5.0, 6.0)]
+    # The partition may hit the leader, so it lasts long enough for several split votes.
+    faults = [("partition", "isolate-random", CUT, 1.0, 9.0), ("kill", "one", KILLED, 11.0, 12.0)]
     steps = [
         Step(number, at_s, name, action, target, options)
         for number, (name, target, options, *times) in enumerate(faults)
         for at_s, action in zip(times, ("inject", "heal"), strict=True)
     ]
     schedule.write(steps, tmp_path / "schedule.json")
-    result = crosswind.run("etcd", ssh=ssh, schedule=tmp_path / "schedule.json", time_limit_s=8, seed=1)
+    result = crosswind.run("etcd", ssh=ssh, schedule=tmp_path / "schedule.json", time_limit_s=14, seed=1)
     assert f"--ssh={ssh}" in result.plan.command
     assert "--network" not in result.plan.command
     rows = dict(environment.rows(load(result.directory)))
