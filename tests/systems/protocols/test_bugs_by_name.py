@@ -7,6 +7,7 @@ import grpc
 import pymysql
 import pytest
 from celery import Celery
+from celery.exceptions import OperationalError
 
 import crosswind
 from crosswind.harness.adapters.system import lacks
@@ -78,8 +79,11 @@ class Shop:
 
 def order(app, key):
     invoice, broker = app.directory / key, f"amqp://guest:guest@{app.address('mq')}"
-    with Celery(broker=broker, broker_transport_options={"confirm_publish": True}) as celery:
-        celery.send_task("invoice", [str(invoice)])
+    for _ in range(3):  # Celery's own retries leave out the opening of a channel
+        celery = Celery(broker=broker, broker_transport_options={"confirm_publish": True})
+        with contextlib.suppress(OperationalError), celery:
+            celery.send_task("invoice", [str(invoice)])
+            break
     app.eventually(invoice.exists, within_s=10)
 
 
