@@ -43,13 +43,15 @@ def send(address, value, **settings):
 
 def order(app, key):
     send(app.address("kafka", direct=True), key)
-    app.eventually((app.node("mailer").directory / f"{key}.mail").exists, within_s=20)
+    mail = app.node("mailer").directory / f"{key}.mail"
+    app.eventually(mail.exists, within_s=20)
+    app.stays(mail.exists)
 
 
 @pytest.mark.parametrize("library", ["confluent-kafka", "kafka-python"])
 def test_a_consumer_that_commits_before_it_works_loses_an_order(library):
     with pytest.raises(AssertionError) as failed:
-        crosswind.explore(Mailer(library, "early"), order)
+        crosswind.explore(Mailer(library, "early"), order, "crash")
     # A crash at the next Fetch may also come between the commit and the work.
     found = [str(it.point) for it in failed.value.result.failures]
     assert "crash mailer -> kafka: OffsetCommit orders -> ok" in found
