@@ -98,11 +98,12 @@ test-all: test test-rest test-long ## run all tests; those that need Docker or a
 
 TESTS ?= -m "not docker and not long and not wheel"
 
+# The data goes through a temporary folder, since confined processes cannot write to the repository.
 coverage: export CROSSWIND_ROOT := $(CURDIR)
 coverage: setup ## measure the quick and slow tests, or TESTS=…, with their child processes, into build/coverage
 	rm -rf build/coverage && mkdir -p build/coverage
-	$(BIN)/coverage run -m pytest $(TESTS); code=$$?; \
-	$(BIN)/coverage combine -q && $(BIN)/coverage report -m | tee build/coverage/report.txt && exit $$code
+	data=$$(mktemp -d); COVERAGE_FILE=$$data/data $(BIN)/coverage run -m pytest $(TESTS); code=$$?; \
+	$(BIN)/coverage combine -q $$data && rm -r $$data && $(BIN)/coverage report -m | tee build/coverage/report.txt && exit $$code
 
 lint: setup ## ruff, mypy, and a check that each import is declared
 	$(BIN)/ruff check .
