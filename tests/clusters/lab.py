@@ -48,7 +48,7 @@ class Lab:
                 pass
             writer.close()
 
-        async with await asyncio.start_server(answer, *self.grpc[site]):
+        async with serving(answer, *self.grpc[site]):
             yield
 
 
@@ -97,3 +97,13 @@ async def until(condition: Callable[[], bool], timeout_s: float = 5.0) -> None:
             return
         await asyncio.sleep(POLL_S)
     raise TimeoutError(f"not within {timeout_s} s")
+
+
+@asynccontextmanager
+async def serving(answer, host, port):
+    """Listen within the block. Since Python 3.12, a server's own block would also wait for its connections to end."""
+    server = await asyncio.start_server(answer, host, port)
+    try:
+        yield server
+    finally:
+        server.close()

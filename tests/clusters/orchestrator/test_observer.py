@@ -3,6 +3,7 @@
 import asyncio
 
 from crosswind.clusters.orchestrator import observer
+from tests.clusters.lab import serving
 from tests.clusters.punctual import finish
 
 
@@ -18,7 +19,7 @@ def test_a_late_answer_is_not_taken_for_that_of_the_next_request(monkeypatch):
             writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(path), path))
             writer.close()
 
-        async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
+        async with serving(serve, "127.0.0.1", 0) as server:
             look = observer.Observer("c", {}, {"node": f"127.0.0.1:{server.sockets[0].getsockname()[1]}"})
             try:
                 assert await look.get("node", "/first") is None

@@ -18,7 +18,7 @@ from crosswind.clusters.proxies.proxy import (
     SOCKET_BUFFER_BYTES,
     next_attempt_s,
 )
-from tests.clusters.lab import ONE_WAY_S, A, B, C, exchange, lab, quickest, until
+from tests.clusters.lab import ONE_WAY_S, A, B, C, exchange, lab, quickest, serving, until
 from tests.clusters.punctual import finish, now_s
 
 
@@ -285,7 +285,7 @@ def test_ends_are_kept_back_by_a_cut() -> None:
             gone.set()
             writer.close()
 
-        async with lab() as here, await asyncio.start_server(serve, *here.grpc[B]):
+        async with lab() as here, serving(serve, *here.grpc[B]):
             _, writer = connection = await here.connect(A, B)
             await exchange(connection, b"up")
             cutting = asyncio.create_task(here.network.cut([(A, B), (B, A)], "packets"))
@@ -339,7 +339,7 @@ def test_a_node_that_dies_behind_a_cut_is_not_heard_dying() -> None:
             await reader.readexactly(3)
             writer.transport.abort()
 
-        async with lab() as here, await asyncio.start_server(die, *here.grpc[B]):
+        async with lab() as here, serving(die, *here.grpc[B]):
             reader, writer = await here.connect(A, B)
             await until(lambda: len(here.network._between([(A, B)])) == 1)
             cutting = asyncio.create_task(here.network.cut([(B, A)], "packets"))
