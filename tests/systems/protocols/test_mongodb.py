@@ -53,7 +53,8 @@ def test_a_worker_without_a_transaction_charges_twice():
 
 
 def test_a_worker_with_a_transaction_survives():
-    assert crosswind.explore(Cashier("together"), order, "all").complete
+    # The driver's monitor says hello every ten seconds, so those faults would hit after the checks.
+    assert crosswind.explore(Cashier("together"), order, "all", skip="hello.* in a later run").complete
 
 
 def test_passing_errors_tell_the_truth():

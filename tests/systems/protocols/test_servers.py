@@ -58,7 +58,7 @@ def keep_message(at):
     ("role", "name", "keep"),
     [(crosswind.MySQL, "mysql", keep_row), (crosswind.RabbitMQ, "amqp", keep_message)],
 )
-def test_a_server_has_one_port_and_keeps_its_data_when_it_is_killed(role, name, keep):
+def test_a_server_binds_only_its_ports_and_keeps_its_data_when_it_is_killed(role, name, keep):
     with alone(installed(role(), name)) as app:
         assert keep(app.address("server")) == 1
         with app.killed("server"):
@@ -67,5 +67,6 @@ def test_a_server_has_one_port_and_keeps_its_data_when_it_is_killed(role, name, 
         first = psutil.Process(app.node("server").pid)
         processes = [first, *first.children(recursive=True)]
         bound = [it.laddr for each in processes for it in each.net_connections() if not it.raddr]
-        assert [f"{host}:{port}" for host, port in bound] == [app.address("server", direct=True)]
+        declared = [app.address("server", port, direct=True) for port in role().ports]
+        assert sorted(f"{host}:{port}" for host, port in bound) == sorted(declared)
     assert not psutil.wait_procs(processes, 30)[1]
