@@ -35,8 +35,9 @@ LONG = [
     ("galera:SyncWait", ALL_SQL, "maintenance", {"nodes": 1, "consistency": "read-committed"}, None),
     ("postgres", "bank", "kill", ALONE, None),
     ("postgres:Failover", "set", "partition", CALM, "lost-element"),
-    ("galera", "set", "power-off", CALM, None),
-    ("galera:NoFlush", "set", "power-off", CALM, "lost-element"),
+    # A write is lost only if no node has flushed since, so writes must be frequent.
+    ("galera", "set", "power-off", CALM | {"rate": 100}, None),
+    ("galera:NoFlush", "set", "power-off", CALM | {"rate": 100}, "lost-element"),
     ("galera", "append", "none", BUSY, "stale-read"),
     ("galera:SyncWait", "append", "none", BUSY, None),
     ("mongodb", "set", "partition", CALM, None),
