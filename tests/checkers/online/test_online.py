@@ -101,3 +101,11 @@ def test_the_table_answers_as_the_calls_do(tmp_path):
             if since < op.time_ns and done.time_ns < until and op.node == "node-1"
         ]
         assert stored.served_within(since, until, ["node-1"])[:2] == (len(within), min(within, default=-1))
+
+
+def test_a_write_that_is_acknowledged_with_another_value_does_not_pass(tmp_path):
+    ops = [*keyed_ops(Random(1), 100, lists=False, wrong=0, crashes=0)]
+    assert scan_of(tmp_path, ops).finish().verdict.valid is Validity.YES
+    write = next(op for op in ops if (op.f, op.type) == ("write", "ok"))
+    ops[write.index] = replace(write, value=[write.value[0], -1])
+    assert scan_of(tmp_path, ops).finish().verdict.valid is whole(ops).valid is Validity.NO

@@ -16,7 +16,7 @@ def upgrade(step, node, at_ms):
     return [*begun, replace(done, value=done.value | {"evidence": {"to": "2"}})]
 
 
-def warnings(fails, faults=()):
+def judged(fails, faults=()):
     """Judge a run whose versions are mixed from 350 to 950 ms. fails(ms, f, node) tells which calls fail."""
     calls = [(ms, ("read", "write", "cas", "add", "get")[ms % 5], NODES[ms % 3]) for ms in range(1200)]
     did = [
@@ -28,7 +28,11 @@ def warnings(fails, faults=()):
         "phases": {"load": 0, "heal": 1200 * MS},
         "versions": {node: {"first": "1", "newest": "2"} for node in NODES},
     }
-    return coverage(History(ops(*did, faults=[*moves, *faults]), facts=facts)).warnings
+    return coverage(History(ops(*did, faults=[*moves, *faults]), facts=facts))
+
+
+def warnings(fails, faults=()):
+    return judged(fails, faults).warnings
 
 
 @pytest.mark.parametrize(
@@ -63,3 +67,9 @@ def test_another_fault_excuses_failures():
         return 400 <= ms < 880
 
     assert warnings(fails) and not warnings(fails, fault(3, "partition", ["a"], 399, 880))
+
+
+def test_mixed_versions_that_serve_nothing_prove_nothing():
+    verdict = judged(lambda ms, f, node: 300 <= ms < 1000)
+    assert verdict.valid.value == "vacuous" and "while the versions were mixed" in verdict.summary
+    assert judged(lambda ms, f, node: False).valid.value == "yes"

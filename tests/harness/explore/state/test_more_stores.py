@@ -126,9 +126,16 @@ def test_s3_is_read_and_reset():
         url = f"http://{app.address('files', direct=True)}"
         with closing(boto3.Session("minioadmin", "minioadmin").client("s3", endpoint_url=url)) as s3:
             s3.create_bucket(Bucket="files")
-            s3.put_object(Bucket="files", Key="a", Body=b"first")
+            s3.put_object(Bucket="files", Key="a", Body=b"first", Tagging="kept=a+year")
             with Stores(stores_of(app)) as stores:
                 check_random_changes(stores, change, dump, 15)
+                for it in s3.list_objects_v2(Bucket="files").get("Contents", ()):
+                    s3.delete_object(Bucket="files", Key=it["Key"])
+                s3.delete_bucket(Bucket="files")
+                stores.reset()
+                assert dump() == [repr(("a", b"first", {}))]
+                tags = s3.get_object_tagging(Bucket="files", Key="a")["TagSet"]
+                assert tags == [{"Key": "kept", "Value": "a year"}]
 
 
 @pytest.mark.long
