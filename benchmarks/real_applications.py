@@ -88,7 +88,9 @@ def explore(crosswind: Path, folder: Path, log: Path, flags: argparse.Namespace)
                 races.setdefault(line, time.monotonic() - began_s)
             elif line.startswith("Report: "):
                 report = (folder / line.removeprefix("Report: ").strip()).with_name("exploration.json")
-    return Measured(races, json.loads(report.read_text())) if report else None
+    return (
+        Measured(races, json.loads(report.read_text())) if report and process.returncode in (0, 1) else None
+    )
 
 
 def cost_of(cases: list[dict[str, Any]]) -> str:
