@@ -112,8 +112,9 @@ class CaseSource:
         finally:
             shared.note_side_effects(self.case.name)
         self.entry.changes = expected.changes
+        # The search for a start may have chosen other examples than those of `self.case`.
         self.entry.work_s = sum(
-            fmean(run.work_s for run in expected.runs_of([it])) for it in self.case.actions
+            fmean(run.work_s for run in expected.runs_of([it])) for it in expected.case.actions
         )
         self._result = result = Exploration(
             whole.system, title, False, shared.command(self.case), whole.seed, whole.allow_gaps,

@@ -52,6 +52,13 @@ def test_a_race_is_found_and_repeated(race, is_fixed, tmp_path):
         assert code == 1 and "1 finding in 1 " in output, output
 
 
+def test_a_race_may_use_a_later_example_than_the_one_that_names_it(tmp_path):
+    (tmp_path / "app.toml").write_text(CLUB)
+    race, script = "'POST /tags/*+POST /login/*'", posts("tags/1 tags/2 login/2")
+    code, output = run(f"FIXED=yes crosswind explore app.toml {race} {script}", tmp_path)
+    assert code == 0 and "it changes logins, tags" in output, output
+
+
 def test_odd_bytes_early_hints_and_calls_to_its_own_address_are_recorded_and_replayed(tmp_path):
     (tmp_path / "app.toml").write_text(f'prepare = "$PYTHON use.py"\n{CLUB}')
     (tmp_path / "use.py").write_text(r"""
