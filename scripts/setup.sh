@@ -8,6 +8,11 @@ PYTHON=${PYTHON:-python3}
 VENV=${VENV:-.venv}
 wanted=.${1:+[$1]}
 
+# Made again by another Python, an environment would have the program of one and the libraries of the other.
+if own=$("$VENV/bin/python" -c 'import os, sys; print(os.path.realpath(sys.executable))' 2>/dev/null); then
+    echo "setup: $VENV keeps $own; for another Python, remove $VENV first"
+    PYTHON=$own
+fi
 if ! "$PYTHON" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
     echo "setup: $PYTHON is $("$PYTHON" --version 2>&1 || echo missing); Python 3.11 or newer is needed: make setup PYTHON=python3.12" >&2
     exit 1
