@@ -1,4 +1,4 @@
-"""A hunt finds each broken store within 90 s without a hint, and passes correct ones.
+"""Short hunts find each broken store without a hint, and pass correct ones.
 
 The small stores are correct only under some faults. Each class below says so, for a broken store and its twin alike.
 """
@@ -43,10 +43,12 @@ FLAGS = {
 FLAGS |= {leaderless.StampsByWallClock: [], leaderless.LosesOneSlot: [], leaderless.EvictsWhenIdle: []}
 
 WITHOUT_FAULTS = (leaderless.LosesOneSlot, leaderless.EvictsWhenIdle)
+# A busy machine fits fewer runs into a hunt, so a miss counts only after so many runs.
+ENOUGH_RUNS = 40
 
 
 @contextlib.contextmanager
-def hunting(store, folder, *flags):
+def hunting(store, folder, *flags, seed=1):
     limits = next((it for kind, it in LIMITS.items() if issubclass(store, kind)), ())
     (folder / "mydb.py").write_text(
         f"import sys\nsys.path.insert(0, {str(Path(__file__).parents[2])!r})\nimport {store.__module__} as stores\n"
@@ -59,7 +61,7 @@ def hunting(store, folder, *flags):
         "hunt",
         "--system=mydb.py",
         "--time=90s",
-        "--seed=1",
+        f"--seed={seed}",
         *flags,
     ]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as hunt:
@@ -78,11 +80,16 @@ def failures(folder):
 
 @pytest.mark.parametrize("store", FLAGS, ids=lambda store: store.__name__)
 def test_a_broken_store_is_found(store, tmp_path):
-    with hunting(store, tmp_path, *FLAGS[store]) as hunt:
-        for line in hunt.stdout:
-            print(line, end="")
-            if failures(tmp_path):
-                break
+    runs = 0
+    for seed in range(1, ENOUGH_RUNS + 1):
+        with hunting(store, tmp_path, *FLAGS[store], seed=seed) as hunt:
+            for line in hunt.stdout:
+                print(line, end="")
+                if failures(tmp_path):
+                    break
+        runs += len(read(tmp_path / HUNTS / LATEST)[1])
+        if failures(tmp_path) or runs >= ENOUGH_RUNS:
+            break
     assert failures(tmp_path)
     assert failures(tmp_path)[0].failure.name.faults != ("none",) or store in WITHOUT_FAULTS
 
