@@ -24,7 +24,7 @@ def shuffled(tests: Iterable[str], commit: str) -> list[str]:
 
 def run(test: str, within_s: float) -> int | None:
     """Run one test, and return pytest's exit code, or None if the time ended first."""
-    with subprocess.Popen([*PYTEST, "-rfEs", test], stdin=subprocess.DEVNULL, process_group=0) as process:
+    with subprocess.Popen([*PYTEST, "-rfEsx", test], stdin=subprocess.DEVNULL, process_group=0) as process:
         try:
             return process.wait(within_s)
         except subprocess.TimeoutExpired:

@@ -84,11 +84,11 @@ def compiled_anew(numbers: int) -> int:
 
 
 def test_a_budget_outlasts_whatever_is_compiled_meanwhile() -> None:
-    limits, before_s = Limits.of(0.005), COMPILING.spent_s()
+    limits, before_s = Limits.of(0.025), COMPILING.spent_s()
     compiled: Any = compiler.compiled(compiled_anew, {"cache": False})
     assert compiled(3) == 5
     spent_s = COMPILING.spent_s() - before_s
-    assert spent_s > 0.005, "compiling takes longer than the budget"
+    assert spent_s > 0.025, "compiling takes longer than the budget"
     now_s = time.process_time()
     assert limits.ends_s < now_s
     assert limits.left_s() == pytest.approx(limits.ends_s + spent_s - now_s, abs=0.02)
