@@ -7,7 +7,15 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from crosswind.system.interface import Fail, Node
-from crosswind.system.sql.dialects import DIALECTS, Dialect, is_from_driver, is_refusal, is_unsupported
+from crosswind.system.sql.dialects import (
+    DIALECTS,
+    FEATURE_NOT_SUPPORTED,
+    Dialect,
+    is_from_driver,
+    is_refusal,
+    is_unsupported,
+    sqlstate,
+)
 
 
 class UnsupportedSqlError(Exception):
@@ -70,6 +78,8 @@ class SqlConnection:
             if not is_from_driver(error):
                 raise
             self._note(f"-- {_describe(error)}")
+            if self._is_refused_by_standby(error):
+                raise Fail(_describe(error)) from error
             if is_unsupported(error):
                 raise UnsupportedSqlError(
                     f"the database does not support `{statement}` ({_describe(error)});"
@@ -79,6 +89,26 @@ class SqlConnection:
             is_certain = self._in_transaction or is_refusal(error)
             raise (Fail if is_certain else ConnectionError)(_describe(error)) from error
         return [tuple(row.values() if isinstance(row, dict) else row) for row in rows]
+
+    def _is_refused_by_standby(self, error: Exception) -> bool:
+        """Return whether PostgreSQL lacks a feature, such as the level serializable, only because it is a standby."""
+        if self.dialect.lower() != "postgresql" or sqlstate(error) != FEATURE_NOT_SUPPORTED:
+            return False
+        if "hot standby" in str(error):  # the node may have been promoted since
+            return True
+
+        # The server may speak another language. SHOW needs no snapshot, so it works at any level.
+        try:
+            with contextlib.closing(self.db.cursor()) as cursor:
+                cursor.execute("ROLLBACK")
+                cursor.execute("SHOW transaction_read_only")
+                (row,) = cursor.fetchall()
+        except Exception as lost:
+            if not is_from_driver(lost):
+                raise
+            # If the connection is lost, the next node shows whether the statement is supported.
+            return not is_unsupported(lost)
+        return "on" in (row.values() if isinstance(row, dict) else row)
 
     @contextlib.contextmanager
     def transaction(self) -> Iterator[None]:

@@ -8,7 +8,8 @@ LEVELS = ("read uncommitted", "read committed", "repeatable read", "serializable
 # After these SQLSTATEs, or classes of them, even a statement that commits has had no effect: a violated constraint,
 # a read-only node, a conflict, a deadlock, a missing table or right, and a lock timeout. 40003 means "unknown".
 _REFUSED = ("23", "25006", "40001", "40P01", "42", "55P03")
-_UNSUPPORTED = ("0A000", "42601")
+FEATURE_NOT_SUPPORTED = "0A000"
+_UNSUPPORTED = (FEATURE_NOT_SUPPORTED, "42601")
 # Several MySQL drivers drop the SQLSTATE, and many errors share HY000. So each number gets its nearest state.
 # A deadlock (1213) is unknown: Galera also reports it if a node loses its group while it replicates a commit
 # (wsrep-lib, transaction::certify_commit), and the others may then have committed.
