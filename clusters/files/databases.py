@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from collections import Counter
 from collections.abc import Iterator
@@ -12,6 +13,15 @@ from urllib.parse import quote
 
 HEADER, JOURNALS = b"SQLite format 3\0", ("-wal", "-shm", "-journal")
 _PATIENCE_S = 2.0
+# The table under which changes of the schema are reported.
+_SCHEMA = "sqlite_schema"
+# What follows the name of a virtual table in the names of the tables that hold its index. Their pages depend on the
+# order of the writes. The table `…_content` does not, so it is compared.
+_INDEX_TABLES = {
+    r"fts[34]": ("docsize", "segdir", "segments", "stat"),
+    r"fts5": ("config", "data", "docsize", "idx"),
+    r"rtree(_i32)?|geopoly": ("node", "parent", "rowid"),
+}
 _Rows = list[tuple[dict[str, Any], int]]
 
 
@@ -21,6 +31,10 @@ def _open(path: Path) -> closing[sqlite3.Connection]:
 
 def image_of(path: Path) -> bytes:
     """Return the committed pages of a database. Raises sqlite3.Error."""
+    if not hasattr(sqlite3.Connection, "serialize"):  # optional before SQLite 3.36
+        raise sqlite3.NotSupportedError(
+            f"Python's SQLite {sqlite3.sqlite_version} cannot copy a database; use a Python with SQLite 3.36 or later"
+        )
     with _open(path) as database:
         database.execute("BEGIN")
         database.execute("SELECT count(*) FROM sqlite_master")
@@ -57,12 +71,11 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
         tables: dict[str, dict[str, list[tuple[str, int]]]] = {}
         for side, image in (("old", old), ("new", new)):
             _attach(link, side, image)
-            for _, name, kind, *_ in link.execute(f"PRAGMA {side}.table_list").fetchall():
-                # The pages of a search index depend on the order of its writes. Its content does not.
-                is_data = kind == "table" or (kind == "shadow" and name.endswith("_content"))
-                if is_data and not name.startswith("sqlite_"):
-                    columns = link.execute("SELECT name, pk FROM pragma_table_info(?, ?)", (name, side))
-                    tables.setdefault(name, {})[side] = columns.fetchall()
+            for name in _data_tables(link, side):
+                columns = link.execute("SELECT name, pk FROM pragma_table_info(?, ?)", (name, side))
+                tables.setdefault(name, {})[side] = columns.fetchall()
+        if changed := _schema_changes(link):
+            yield _SCHEMA, ["type", "name"], changed, None
         for name, sides in tables.items():
             rows, key = Counter[tuple[tuple[str, Any], ...]](), []
             for side, of_side in sides.items():
@@ -81,6 +94,37 @@ def differences(old: bytes, new: bytes) -> Iterator[tuple[str, list[str], _Rows,
             if changed := [(dict(row), count) for row, count in rows.items() if count]:
                 has_rowid = "new" in sides and len(key) == 1 and _is_own_rowid(link, name, key[0])
                 yield name, key, changed, _next_key(link, name, key[0], changed) if has_rowid else None
+
+
+def _data_tables(link: sqlite3.Connection, side: str) -> list[str]:
+    """Return the tables whose rows are compared. `PRAGMA table_list` would return nothing before SQLite 3.37."""
+    query = f"SELECT name, rootpage, sql FROM {side}.sqlite_master WHERE type = 'table'"
+    tables = link.execute(query).fetchall()
+    skipped = set()
+    for name, root_page, sql in tables:
+        if not root_page:  # a virtual table
+            skipped.add(name)
+            for module, suffixes in _INDEX_TABLES.items():
+                if re.search(rf"\busing\W+({module})\b", sql, re.IGNORECASE):
+                    skipped.update(f"{name}_{suffix}" for suffix in suffixes)
+    return [name for name, _, _ in tables if name not in skipped and not name.startswith("sqlite_")]
+
+
+def _schema_changes(link: sqlite3.Connection) -> _Rows:
+    """Return the definitions of tables, indexes, views and triggers that were gained or lost, as rows."""
+    counts = Counter[tuple[str, ...]]()
+    for side, sign in (("old", -1), ("new", 1)):
+        query = f"SELECT type, name, sql FROM {side}.sqlite_master WHERE name NOT GLOB 'sqlite_*'"
+        for definition in link.execute(query).fetchall():
+            counts[definition] += sign
+        (version,) = link.execute(f"PRAGMA {side}.user_version").fetchone()
+        if version:
+            counts["pragma", "user_version", f"PRAGMA user_version = {version}"] += sign
+    return [
+        ({"type": kind, "name": name, "sql": sql}, count)
+        for (kind, name, sql), count in counts.items()
+        if count
+    ]
 
 
 def _is_own_rowid(link: sqlite3.Connection, table: str, key: str) -> bool:
