@@ -6,12 +6,14 @@ That also works on a server without an oplog, as most Compose files have it.
 
 from __future__ import annotations
 
+import re
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 
+from crosswind.harness.explore.state.schema import Definition, Schema
 from crosswind.harness.explore.state.tracker import (
     ANSWER_S,
     PATIENCE_S,
@@ -28,7 +30,15 @@ from crosswind.harness.explore.state.tracker import (
 )
 from crosswind.system.libraries import library
 
-_OF_THE_SERVER = ("admin", "config", "local")
+# The server keeps its own collections in these databases, but an application may add some.
+_SHARED_DATABASES = ("admin", "config", "local")
+_SERVER_COLLECTION = re.compile(
+    r"[^.]+\.system\.(?!js$).*"
+    r"|local\.(startup_log|me|temp_oplog_buffer|(oplog|replset)\..*)"
+    r"|config\.(transactions|transaction_coordinators|image_collection|external_validation_keys|clusterParameters"
+    r"|user_writes_critical_sections|(cache\.|tenantMigration|shardSplit|shardMerge|sampledQueries|analyzeShardKey"
+    r"|queryShape|fast_count_metadata).*)"
+)
 _OPEN = [{"$currentOp": {"allUsers": True}}, {"$match": {"transaction.parameters.autocommit": False}}]
 _DUPLICATE_KEY = 11000
 
@@ -50,6 +60,7 @@ class Documents:
             directConnection=True,
             socketTimeoutMS=1000 * ANSWER_S,
             w=1,
+            retryWrites=False,  # the database `local` refuses such writes
         )
         self._now: dict[str, list[bytes]] = {}
         self._start: dict[str, list[bytes]] = {}
@@ -65,10 +76,12 @@ class Documents:
         self._unsorted: set[str] = set()
         self._ordered: set[str] = set()
         self._first: set[str] = set()  # the databases that were the first to have collections
+        self._views: dict[str, Any] = {}  # what listCollections says
         try:
             with self._translated():
                 self._refresh()
                 self._keep_definitions()
+                self._schema = Schema(store.name, self._read_schema(()), remarks)
         except BaseException:
             self.close()
             raise
@@ -85,7 +98,7 @@ class Documents:
         writes = {
             name: (it["writeLock"]["count"], it["writeLock"]["time"])
             for name, it in self._command("top")["totals"].items()
-            if "." in name and name.partition(".")[0] not in _OF_THE_SERVER
+            if "." in name and not _SERVER_COLLECTION.fullmatch(name)
         }
         # A restart clears the counts, and neither an expiry nor a commit is counted as a write.
         epoch = status["pid"], status["metrics"]["ttl"]["deletedDocuments"]
@@ -104,15 +117,44 @@ class Documents:
 
     def _catalog(self) -> dict[str, Any]:
         found = {}
-        for database in {*self._client.list_database_names()}.difference(_OF_THE_SERVER):
+        self._views = {}
+        for database in self._client.list_database_names():
             for it in self._client[database].list_collections():
+                name = f"{database}.{it['name']}"
                 if it["type"] == "timeseries":
                     self._remarks.gap(
                         f"{self._store.name}: the time series `{it['name']}` is neither read nor reset"
                     )
-                elif it["type"] == "collection" and not it["name"].startswith("system."):
-                    found[f"{database}.{it['name']}"] = it
+                elif it["type"] == "view":
+                    self._views[name] = it
+                elif not _SERVER_COLLECTION.fullmatch(name):
+                    found[name] = it
         return found
+
+    def _read_schema(self, changed: Collection[str]) -> Iterator[Definition]:
+        """Yield the views, users, roles, indexes and options. changed: the collections to ask for their indexes"""
+        for name, view in self._views.items():
+            yield Definition(f"view {name}", str(view["options"]))
+        for kind in ("user", "role"):
+            for it in self._client.admin[f"system.{kind}s"].find({}, ["roles", "privileges"]):
+                yield Definition(f"{kind} {it['_id']}", str(it))
+
+        for name in sorted(self._present.keys() | self._definitions.keys()):
+            listed, indexes = self._definitions.get(name, ({}, []))
+            if name in self._present:
+                now = self._present[name]
+                # A reset gives a dropped collection its options and its indexes back, so their loss is no gap.
+                is_replaced = listed.get("info") != now["info"]
+                if is_replaced or name in changed:
+                    kept = indexes if is_replaced else []
+                    indexes = [*kept, *self._collection(name).list_indexes()]
+                if now["options"] or not is_replaced:
+                    listed = now
+            if listed.get("options"):
+                yield Definition(f"options of {name}", _as_text(listed["options"]))
+            for index_name, index in {it["name"]: it for it in indexes}.items():
+                if index_name != "_id_":
+                    yield Definition(f"index {index_name} on {name}", _as_text(index))
 
     def _load(self, name: str) -> bool:
         """Read a collection, and return whether it has changed."""
@@ -137,6 +179,7 @@ class Documents:
             if wrong := {name for name in self._now | self._present if self._load(name)}:
                 time.sleep(PATIENCE_S / 10)  # a write is counted only after it has become visible
                 wrong -= self._refresh()
+            self._schema.update(self._read_schema(self._present))
         self._uncounted |= wrong
         return sorted(map(self._label, wrong))
 
@@ -149,6 +192,7 @@ class Documents:
         with self._translated():
             self._end_transactions()
             needed, deltas = by_table(minus(wanted, self.delta())), by_table(wanted)
+            self._schema.update(self._read_schema(self._written))
             for name, (was, indexes) in self._definitions.items():
                 if (
                     self._present.get(name, {}).get("info") != was["info"]
@@ -227,8 +271,7 @@ class Documents:
 
     def _label(self, name: str) -> str:
         """Return a collection's name, with its database if there are several."""
-        if not self._first and self._present:
-            self._first = {it.partition(".")[0] for it in self._start or self._present}
+        self._first = self._first or _databases_of(self._start) or _databases_of(self._present)
         database, _, collection = name.partition(".")
         return self._prefix + (collection if self._first == {database} else name)
 
@@ -258,6 +301,15 @@ class Documents:
 
     def close(self) -> None:
         self._client.close()
+
+
+def _databases_of(collections: Collection[str]) -> set[str]:
+    return {name.partition(".")[0] for name in collections}.difference(_SHARED_DATABASES)
+
+
+def _as_text(settings: Mapping[str, Any]) -> str:
+    """Return a text that does not depend on the order of the settings."""
+    return str(sorted(settings.items()))
 
 
 def _plain(value: Any) -> Any:

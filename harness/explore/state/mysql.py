@@ -19,6 +19,9 @@ from dataclasses import dataclass, field
 from typing import Any
 from zlib import crc32
 
+from crosswind.harness.explore.state import mysql_schema
+from crosswind.harness.explore.state.mysql_schema import SHARED_SCHEMAS
+from crosswind.harness.explore.state.schema import Schema
 from crosswind.harness.explore.state.tracker import (
     ANSWER_S,
     PATIENCE_S,
@@ -42,7 +45,6 @@ _NULL = b"-"
 
 _SESSION = """set time_zone = '+00:00', sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES', foreign_key_checks = 0,
     innodb_lock_wait_timeout = 1, lock_wait_timeout = 1 /*M!100201 , check_constraint_checks = 0 */"""
-_OF_USERS = "not in ('mysql', 'sys', 'information_schema', 'performance_schema', 'crosswind')"
 # The server counts these statements, which change rows without a trigger, tables, and triggers.
 _REWRITING = {"Com_truncate", "Com_alter_table"}
 _DEFINING = {*_REWRITING, "Com_create_table", "Com_drop_table", "Com_rename_table", "Com_drop_db"}
@@ -108,6 +110,7 @@ class _Table:
 
     number: int
     schema: str
+    name: str
     label: str
     columns: list[_Column]
     is_innodb: bool
@@ -177,9 +180,11 @@ class Server:
         self._triggers: list[list[str]] = []  # the schema, the name and the table
         self._counters: set[tuple[str, ...]] = set()
         self._dropped: list[list[str]] = []  # the statements that create the application's triggers again
+        self._schema_version: object = None  # what `_read_schema_version` returned at the last check
         try:
             self._patiently(self._install)
             self._patiently(self._copy)
+            self._patiently(self._read_schema)
         except BaseException:
             self.close()
             raise
@@ -195,7 +200,7 @@ class Server:
                     self._sql(f"drop trigger {_name(schema, trigger)}")
             self._sql("drop database if exists crosswind; create database crosswind; use crosswind")
             for name, table in self._tables.items():
-                if table.is_innodb:
+                if table.is_innodb and table.schema != "mysql":  # the server allows no triggers there
                     self._sql(_tracking(table, name))
                     table.log = f"crosswind.log{table.number}"
         except self._driver.MySQLError as error:
@@ -224,25 +229,51 @@ class Server:
         self._sql("commit")
         self._snapshot.executescript("create index places on copy (number, bucket, place)")
 
+    def _read_schema(self) -> None:
+        self._schema_version = self._read_schema_version()
+        self._schema = Schema(self._store.name, mysql_schema.definitions(self._texts), self._remarks)
+
+    def _read_schema_version(self) -> object:
+        """Return a value that is quick to read, and that changes with nearly all changes of the schema."""
+        counters = {name: int(count) for name, count in self._texts(mysql_schema.COUNTERS)}
+        # A reset drops triggers and creates them again, so only the difference of these two counts.
+        triggers = counters.pop("Com_create_trigger", 0) - counters.pop("Com_drop_trigger", 0)
+        return counters, triggers
+
+    def _check_schema(self) -> None:
+        """Name the changes of the schema since the last check."""
+        version = self._read_schema_version()
+        if version == self._schema_version:
+            return
+        self._refresh(self._begin())
+        self._sql("commit")
+        if not self._altered:  # which is a gap already
+            filled_tables = {f"{it.schema}.{it.name}": it.label for it in self._tables.values() if it.delta}
+            self._schema.update(mysql_schema.definitions(self._texts), filled_tables)
+        self._schema_version = version
+
     def _survey(self) -> None:
         """Read the tables' columns and their cascading foreign keys."""
+        of_users = mysql_schema.table_filter(self._texts)
         tables = self._texts(f"""select table_schema, table_name, table_type, engine from information_schema.tables
-            where table_schema {_OF_USERS} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
+            where {of_users} and table_type in ('BASE TABLE', 'SYSTEM VERSIONED')""")
         columns: dict[tuple[str, str], list[_Column]] = defaultdict(list)
         for schema, table, name, kind, key in self._texts(
             f"""select table_schema, table_name, column_name, data_type, column_key from information_schema.columns
-            where table_schema {_OF_USERS} and extra not regexp '(VIRTUAL|STORED) GENERATED'
+            where {of_users} and extra not regexp '(VIRTUAL|STORED) GENERATED'
             order by ordinal_position"""
         ):
             columns[schema, table].append(_Column(name, kind, key == "PRI"))
-        self._tables, has_schemas = {}, len({it for it, _ in columns}) > 1
+        self._tables = {}
+        has_schemas = len({it for it, _ in columns if it not in SHARED_SCHEMAS}) > 1
         for schema, table, kind, engine in tables:
-            name, label = _name(schema, table), self._prefix + (f"{schema}.{table}" if has_schemas else table)
+            name = _name(schema, table)
+            label = self._prefix + (f"{schema}.{table}" if has_schemas or schema in SHARED_SCHEMAS else table)
             if kind == "SYSTEM VERSIONED":
                 self._remarks.gap(f"the history of the table `{label}` is neither read nor reset")
             if found := columns.get((schema, table)):
                 known = self._known.setdefault(
-                    name, _Table(len(self._known), schema, label, found, engine == "InnoDB")
+                    name, _Table(len(self._known), schema, table, label, found, engine == "InnoDB")
                 )
                 if known.columns != found:
                     self._altered.add(name)
@@ -266,8 +297,9 @@ class Server:
 
     def _survey_triggers(self) -> None:
         self._triggers = self._texts(
-            f"""select trigger_schema, trigger_name, event_object_table from information_schema.triggers
-            where trigger_schema {_OF_USERS} order by action_order"""
+            """select trigger_schema, trigger_name, event_object_table from information_schema.triggers
+            where trigger_schema <> 'crosswind' and (trigger_schema, event_object_table) <> ('sys', 'sys_config')
+            order by action_order"""
         )
         found = {(_name(schema, table), trigger) for schema, trigger, table in self._triggers}
         for name, table in self._tables.items():
@@ -399,6 +431,8 @@ class Server:
             self._sql("commit")
 
         self._patiently(compare, may_end=False)
+        self._schema_version = None
+        self._patiently(self._check_schema, may_end=False)
         for name in wrong:
             self._known[name].log = ""
         return sorted(self._known[name].label for name in wrong)
@@ -412,8 +446,6 @@ class Server:
         for attempt in range(_ATTEMPTS):
             self._patiently(lambda: self._restore(wanted))
             if not (left := by_table(minus(wanted, self._delta()))):
-                for name in sorted(self._tables.keys() - self._required)[:1]:
-                    self._remarks.created(f"the table {self._tables[name].label}")
                 self._required |= self._tables.keys()
                 return
             # At first, a late write may have reached a table whose triggers were still there.
@@ -423,6 +455,8 @@ class Server:
         raise StoreError(f"the reset could not restore the rows of `{self._known[min(left)].label}`")
 
     def _restore(self, wanted: Delta) -> None:
+        if not self._dropped:  # or an earlier attempt has left the application's triggers dropped
+            self._check_schema()
         has_triggers = not self._counters or any(
             not it.startswith("crosswind_") for _, it, _ in self._triggers
         )

@@ -20,7 +20,10 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
+from crosswind.harness.explore.state import postgres_schema
+from crosswind.harness.explore.state.postgres_schema import FIRST_USER_ID, INTERNAL_SCHEMAS
 from crosswind.harness.explore.state.postgres_wire import Connection, Refused
+from crosswind.harness.explore.state.schema import Definition, Schema
 from crosswind.harness.explore.state.tracker import (
     PATIENCE_S,
     SMALL_TABLE,
@@ -30,6 +33,7 @@ from crosswind.harness.explore.state.tracker import (
     Row,
     Store,
     StoreError,
+    Tracker,
     add,
     by_table,
     minus,
@@ -100,7 +104,7 @@ _TRIGGERS = f"""
     create trigger crosswind after insert or update or delete on {{0}} for each row execute procedure {_LOG}({{1}});
     create trigger crosswind_truncate before truncate on {{0}} execute procedure {_LOG}({{1}}, {{2}});
     alter table {{0}} enable always trigger crosswind, enable always trigger crosswind_truncate;"""
-_TABLES = """
+_TABLES = f"""
     select format('%I.%I', nspname, relname), relkind, relpersistence,
         (pg_identify_object('pg_class'::regclass, coalesce(pg_partition_root(c.oid), c.oid), 0)).identity,
         (select json_agg(json_build_array(attname, atttypid::regtype, attgenerated) order by attnum)
@@ -110,17 +114,9 @@ _TABLES = """
         (select string_agg(oid || '/' || xmin, ',' order by oid) from pg_trigger
             where tgrelid = c.oid and tgname ~ '^crosswind')
     from pg_class c join pg_namespace n on n.oid = relnamespace
-    where relkind in ('r', 'm', 'f') and nspname !~ '^pg_' and nspname <> 'information_schema'"""
-# The objects that a reset cannot restore, with their definitions. Lower ids belong to the server's own.
-_OBJECTS = """
-    select pg_describe_object(catalog, oid, 0), definition from (
-        select tableoid, oid, oid, nspacl::text from pg_namespace
-        union all select tableoid, oid, relnamespace, concat(relacl, relrowsecurity, pg_get_viewdef(oid),
-            pg_get_indexdef(oid)) from pg_class
-        union all select tableoid, oid, pronamespace, prosrc from pg_proc
-        union all select tableoid, oid, connamespace, pg_get_constraintdef(oid) from pg_constraint
-    ) objects(catalog, oid, schema, definition)
-    where oid >= 16384 and schema::regnamespace::text !~ '^(pg_|information_schema$)' order by oid"""
+    where relkind in ('r', 'm', 'f') and c.oid >= {FIRST_USER_ID} and nspname !~ '{INTERNAL_SCHEMAS}'
+        and format('%I.%I', nspname, relname) not in ('{_LOG}', '{_SNAPSHOT}')"""
+_TEMPLATES = "select datname from pg_database where datallowconn and datistemplate order by 1"
 _DATABASES = "select datname from pg_database where datallowconn and not datistemplate order by 1"
 _END_BLOCKERS = """
     select pg_terminate_backend(pid) from pg_stat_activity
@@ -181,11 +177,12 @@ class _Table:
         return row
 
 
-def databases(store: Store, prefix: str, remarks: Remarks) -> list[Database]:
+def databases(store: Store, prefix: str, remarks: Remarks) -> list[Tracker]:
     """Return a tracker for each database. If several databases have tables, table names include the database name."""
     try:
         with closing(Connection(store, store.database or "postgres", _SESSION)) as connection:
             names = [name for (name,) in connection.query(_DATABASES)]
+            templates = [name for (name,) in connection.query(_TEMPLATES)]
     except Refused as error:
         raise StoreError(f"{error}; a reset needs the name and the password of a superuser") from None
     found = [Database(store, name, names, remarks) for name in names]
@@ -193,7 +190,52 @@ def databases(store: Store, prefix: str, remarks: Remarks) -> list[Database]:
         it.prefix = prefix + (
             f"{it.name}." if any(other.tables for other in found if other is not it) else ""
         )
-    return found
+    return [*found, *(Template(store, name, remarks) for name in templates)]
+
+
+class Template:
+    """Notices writes to a template such as `template1`.
+
+    It is not tracked, because CREATE DATABASE would copy our triggers, and fails while we are connected.
+    """
+
+    def __init__(self, store: Store, name: str, remarks: Remarks) -> None:
+        self._store = store
+        self._name = name
+        self._remarks = remarks
+        self._checksums = self._read_checksums()
+
+    def _read_checksums(self) -> dict[str, list[list[Any]]]:
+        try:
+            connection = Connection(self._store, self._name, _SESSION | {"lock_timeout": "0"})
+        except Refused:  # it was dropped, or it admits no one
+            return {}
+        with closing(connection):
+            return {
+                name: connection.query(f"select sum(hashtextextended(row(t.*)::text, 0)) from only {name} t")
+                for name, kind, *_ in connection.query(_TABLES)
+                if kind == "r"
+            }
+
+    def verify(self) -> list[str]:
+        if self._read_checksums() != self._checksums:
+            self._remarks.gap(
+                f"{self._store.name}: the template database {self._name} has changed, but is neither read nor reset;"
+                " give the application an ordinary database"
+            )
+        return []
+
+    def delta(self) -> Delta:
+        return {}
+
+    def restore(self, wanted: Delta) -> None:
+        """Leave the template as it is."""
+
+    def changes(self, delta: Delta) -> Iterator[Change]:
+        return iter(())
+
+    def close(self) -> None:
+        """Do nothing, because no connection stays open."""
 
 
 class Database:
@@ -209,7 +251,6 @@ class Database:
         self._altered: set[str] = set()
         self._logged: set[str] = set()  # the tables whose log is trusted
         self._checksums: dict[str, int] = {}  # of the snapshot
-        self._objects: dict[str, str] = {}
         self._sizes = Counter[str]()
         self._offset: Delta = {}  # the delta when the log was last emptied
         self._delta: Delta = {}
@@ -223,6 +264,7 @@ class Database:
         self._settings["search_path"] = self._sql(_SEARCH_PATH)[0][0]
         self.close()
         self._patiently(self._install)
+        self._schema = Schema(store.name, self._patiently(self._definitions), remarks)
 
     def _install(self) -> None:
         self._sql(f"begin; {_INSTALL}")
@@ -238,7 +280,6 @@ class Database:
             self._sizes[name], self._checksums[name] = int(size), int(checksum)
         self.tables = self._catalog()
         self._required = {*self.tables}
-        self._objects = dict(map(tuple, self._sql(_OBJECTS)))
         self._sql(
             f"create index on {_SNAPSHOT} (name, hashtextextended(spelled, 0)); analyze {_SNAPSHOT}; commit"
         )
@@ -285,19 +326,24 @@ class Database:
                 self._logged.remove(name)
                 self._remarks.slower(self._label(name), "was replaced or had its triggers switched off")
 
-    def _name_ddl(self) -> None:
-        """Name the changes of the schema since the last reset."""
-        if self._ddl and not self._altered:
-            before, self._objects = self._objects, dict(map(tuple, self._sql(_OBJECTS)))
-            for name in [it for it in self._objects if it not in before][:1]:
-                self._remarks.created(f"the {re.sub(r'[0-9]+', '#', name)}")
-            for name, _ in sorted(before.items() - self._objects.items())[:1]:
-                self._remarks.gap(f"the {name} was altered or dropped, which no reset undoes")
+    def _definitions(self) -> list[Definition]:
+        return postgres_schema.definitions(self._sql)
+
+    def _check_schema(self, delta: Delta) -> None:
+        """Name the changes of the schema since the last check."""
+        if not self._altered:  # which is a gap already
+            filled_tables = {name: self._label(name) for name in by_table(delta)}
+            self._schema.update(self._definitions(), filled_tables)
 
     def _catalog(self) -> dict[str, _Table]:
         tables, store = {}, self._store.name
+        # Hypertables refuse our triggers, and TimescaleDB moves their rows when it compresses them.
+        hypertables = postgres_schema.hypertables(self._sql)
         for name, kind, kept, root, columns, key, triggers in self._sql(_TABLES):
-            if kind == "r":
+            if name in hypertables:
+                label = self._label(hypertables[name])
+                self._remarks.gap(f"{store}: the hypertable `{label}` is neither read nor reset")
+            elif kind == "r":
                 tables[name] = _Table(
                     json.loads(columns or "[]"), json.loads(key or "[]"), root, kept == "p", triggers
                 )
@@ -314,8 +360,9 @@ class Database:
         def compare() -> set[str]:
             self._ddl = self._commits = None
             self._sql("begin isolation level repeatable read")
-            undone = by_table(minus({}, self._read()))
-            self._name_ddl()
+            delta = self._read()
+            undone = by_table(minus({}, delta))
+            self._check_schema(delta)  # in any case, because the log does not tell of new roles
             queries = "".join(
                 f"""select {_text(name)}, {_CHECKSUM} from (select spelled, copies from {_rows(undone[name])}
                 union all select {self.tables[name].record}::text, 1 from only {name} t) found;"""
@@ -354,8 +401,10 @@ class Database:
         moved = self._sql(f"""begin; set constraints all immediate;
             lock table {",".join([*sorted(locked), _LOG])} in share row exclusive mode;
             select distinct name from {_LOG} where copies < 0""")
-        needed = by_table(minus(wanted, self._current()))
-        self._name_ddl()
+        delta = self._current()
+        needed = by_table(minus(wanted, delta))
+        if self._ddl:
+            self._check_schema(delta)
         if lost := self._altered or needed.keys() - self._present.keys():
             raise StoreError(self._remarks.altered(self._label(min(lost))))
         for name, rows in needed.items():

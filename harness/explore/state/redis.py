@@ -2,6 +2,7 @@
 
 All keys are read once. After that, the server reports changed keys through CLIENT TRACKING, which needs no server
 configuration. After a flush, a swap of databases or a restart, all keys are read again.
+A server that refuses this command, as Dragonfly does, is read whole each time.
 A reset restores the DUMP of each key that was touched, and so also undoes what no state shows, such as idle times.
 """
 
@@ -14,11 +15,22 @@ import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 
 from crosswind.harness.explore.state.masks import without_tokens
-from crosswind.harness.explore.state.tracker import ANSWER_S, Change, Delta, Store, StoreError, add, minus
+from crosswind.harness.explore.state.schema import Definition, Schema
+from crosswind.harness.explore.state.tracker import (
+    ANSWER_S,
+    Change,
+    Delta,
+    Remarks,
+    Store,
+    StoreError,
+    add,
+    minus,
+)
 from crosswind.system.libraries import library
 
 _READ = """
@@ -29,8 +41,12 @@ for _, key in ipairs(KEYS) do
     local kind = redis.call('TYPE', key).ok
     if kind ~= 'none' then
         local command = commands[kind] or {'DUMP'}
-        local value = kind == 'stream' and redis.call('XINFO', 'STREAM', key, 'FULL', 'COUNT', 0)
-            or redis.call(command[1], key, unpack(command, 2))
+        local value = {}
+        if kind ~= 'stream' then
+            value = redis.call(command[1], key, unpack(command, 2))
+        elseif ARGV[2] == '1' then
+            value = redis.call('XINFO', 'STREAM', key, 'FULL', 'COUNT', 0)
+        end
         local fields = {}
         for at = 1, kind == 'hash' and ARGV[1] == '1' and #value or 0, 2 do
             fields[#fields + 1] = {value[at], value[at + 1], redis.call('HPTTL', key, 'FIELDS', 1, value[at])[1]}
@@ -47,6 +63,7 @@ _BATCH = 1000
 # So that no key expires within a trial, a reset renews one with less than this left, once a tenth of its time is over.
 _RENEW_S = 600
 
+_T = TypeVar("_T")
 _Place = tuple[int, bytes]  # the database and the key
 
 
@@ -106,8 +123,10 @@ class _Key:
 
 
 class Keys:
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, remarks: Remarks) -> None:
         self._store = store
+        self._remarks = remarks
+        self._reports_changes = True
         self._connections: tuple[Any, Any] | None = None  # one for commands, and one that hears of changes
         self._now: dict[_Place, _Key] = {}
         self._delta: Delta = {}
@@ -120,6 +139,7 @@ class Keys:
         self._first: dict[_Key, _Key] = {}  # with the time to live that a value had when it was first seen
         self.delta()
         self._delta, self._touched, self._start = {}, set(), dict(self._now)
+        self._schema = Schema(store.name, self._retrying(self._read_schema), remarks)
 
     def delta(self) -> Delta:
         self._retrying(self._refresh)
@@ -145,8 +165,22 @@ class Keys:
                 wrong.update(it for it in changed if it[1] not in reported)
 
         self._retrying(compare)
+        self._schema.update(self._retrying(self._read_schema))
         self._unreported |= wrong
         return sorted({*map(self._table, wrong)})
+
+    def _read_schema(self) -> list[Definition]:
+        """Return the libraries of functions and the search indexes. Not each server has these commands."""
+        if not self._connections:
+            self._refresh()
+        found = []
+        with suppress(library("redis").ResponseError):
+            for reply in self._ask(("FUNCTION", "LIST", "WITHCODE"))[0]:
+                functions = _plain("hash", reply)
+                found.append(Definition(f"library {functions['library_name']}", functions["library_code"]))
+        with suppress(library("redis").ResponseError):
+            found += [Definition(f"index {name}") for name in _plain("", self._ask(("FT._LIST",))[0])]
+        return found
 
     def _refresh(self) -> set[bytes] | None:
         """Read the keys that have changed. Return those that the server has reported, or None if all were read."""
@@ -166,8 +200,13 @@ class Keys:
 
     def _names(self, database: int) -> set[bytes]:
         """Select a database, and return the keys that it has or had."""
-        keys = {*self._ask(("SELECT", database), ("KEYS", "*"))[1]}
-        return keys | {key for at, key in self._now if at == database}
+        keys = {key for at, key in self._now if at == database}
+        cursor = b"0"
+        while True:  # Dragonfly cuts the reply to KEYS short
+            cursor, batch = self._ask(("SELECT", database), ("SCAN", cursor, "COUNT", _BATCH))[1]
+            keys.update(batch)
+            if cursor == b"0":
+                return keys
 
     def _changed_names(self) -> set[bytes] | None:
         """Return the keys that have changed in any database, or None if all may have."""
@@ -179,12 +218,11 @@ class Keys:
                 connect(host=store.address[0], port=store.address[1], socket_timeout=ANSWER_S, **login)
                 for _ in range(2)
             )
-            listener.send_command("CLIENT", "ID")
-            listener.send_command("CLIENT", "TRACKING", "ON", "REDIRECT", listener.read_response(), "BCAST")
-            listener.read_response()
-            listener.send_command("SUBSCRIBE", "__redis__:invalidate")
-            listener.read_response()
-            self._has_field_expiry = any(self._ask(("COMMAND", "INFO", "HPTTL"))[0])
+            self._subscribe(listener)
+            with suppress(library("redis").ResponseError):
+                self._has_field_expiry = any(self._ask(("COMMAND", "INFO", "HPTTL"))[0] or ())
+            return None
+        if not self._reports_changes:
             return None
         listener, batches = self._connections[1], []
         for _ in range(2):  # the server sends names at the end of a turn of its loop, so after the first pong
@@ -193,10 +231,33 @@ class Keys:
                 batches.append(message[2])
         return None if None in batches else {name for batch in batches for name in batch}
 
+    def _subscribe(self, listener: Any) -> None:
+        """Ask the server to report changed keys on this connection."""
+        listener.connect()  # a refused login is an error, unlike a refused command
+        try:
+            listener.send_command("CLIENT", "ID")
+            listener.send_command("CLIENT", "TRACKING", "ON", "REDIRECT", listener.read_response(), "BCAST")
+            listener.read_response()
+            listener.send_command("SUBSCRIBE", "__redis__:invalidate")
+            listener.read_response()
+        except library("redis").ResponseError:
+            self._reports_changes = False
+            self._remarks.note(
+                f"{self._store.name} refuses CLIENT TRACKING, so each read takes all keys, which is slower"
+            )
+
+    def _read(self, database: int, names: list[bytes]) -> dict[bytes, _Key]:
+        """Return those of the keys that exist."""
+        script = "EVAL", _READ, len(names), *names, int(self._has_field_expiry), int(self._reports_changes)
+        replies = self._ask(("SELECT", database), script)[1]
+        for reply in replies:
+            if reply[1] == b"stream" and not self._reports_changes:  # Dragonfly refuses XINFO in a script
+                reply[2] = self._ask(("XINFO", "STREAM", reply[0], "FULL", "COUNT", 0))[0]
+        return {reply[0]: _Key.of(database, reply) for reply in replies}
+
     def _load(self, database: int, names: Collection[bytes]) -> None:
         for batch in _batches(names):
-            script = "EVAL", _READ, len(batch), *batch, int(self._has_field_expiry)
-            found = {it[0]: _Key.of(database, it) for it in self._ask(("SELECT", database), script)[1]}
+            found = self._read(database, batch)
             for place in ((database, key) for key in batch):
                 old, new = self._now.pop(place, None), found.get(place[1])
                 if not (old and new and old.dump == new.dump and new.life_s == math.inf):
@@ -225,14 +286,15 @@ class Keys:
             key.place: key if count > 0 else None
             for (_, key), count in sorted(wanted.items(), key=lambda it: it[1])
         }
-        commands: list[tuple[object, ...]] = []
+        commands: dict[int, list[tuple[object, ...]]] = defaultdict(list)
         for place in places:
             key = keys.get(place, self._start.get(place))
-            commands += [("SELECT", place[0]), ("DEL", place[1]), *(key.commands() if key else ())]
-        if commands:
-            for reply in self._ask(("MULTI",), *commands, ("EXEC",))[-1]:
+            commands[place[0]] += [("DEL", place[1]), *(key.commands() if key else ())]
+        for database, writes in commands.items():  # Dragonfly refuses SELECT within MULTI
+            for reply in self._ask(("SELECT", database), ("MULTI",), *writes, ("EXEC",))[-1]:
                 if isinstance(reply, Exception):
                     raise reply
+        if commands:
             self._refresh()
         self._touched = set()
 
@@ -261,15 +323,17 @@ class Keys:
         connection.send_packed_command(connection.pack_commands(commands))
         return [connection.read_response() for _ in commands]
 
-    def _retrying(self, work: Callable[[], object]) -> None:
-        for is_last in (False, True):
-            try:
-                work()
-                return
-            except library("redis").RedisError as error:
-                self.close()
-                if is_last:
-                    raise StoreError(str(error)) from None
+    def _retrying(self, work: Callable[[], _T]) -> _T:
+        """Call `work`, and once more on a new connection if it fails."""
+        try:
+            return work()
+        except library("redis").RedisError:
+            self.close()
+        try:
+            return work()
+        except library("redis").RedisError as error:
+            self.close()
+            raise StoreError(str(error)) from None
 
     def close(self) -> None:
         for connection in self._connections or ():
