@@ -29,6 +29,7 @@ _BACKOFF_S = 1.2
 _FEW_FAILURES, _MOST_FAILURES = 3, 20
 # A time that lies further ahead is rather an expiry, or the present in another time zone, than that of a retry.
 _LATEST_RETRY_S = 3000
+_AS_TWO_RUNS = "the retry repeats work that the failed request has left, but two whole runs end the same way"
 
 
 class UnderFault:
@@ -125,7 +126,10 @@ class UnderFault:
         retried = self._settle(ends, 0.0, may_be_undone=False)
         # Two runs may double the work, so the nearer of the two ends shows what has gone wrong.
         matches = sorted((self._match(retried, it) for it in ends), key=lambda it: it.distance)
-        if not (found := matches[0]).differences:
+        found = matches[0]
+        if not found.suspects and not all(it.is_renewal for it in done.differences):
+            found = self._with_repeated_work(found, state, retried)
+        if not found.differences:
             tables = ", ".join(sorted({f"`{it.table}`" for it in left}))
             self.excused.append(f"{name} can fail with only {tables} changed; a retry completes the work")
             return None
@@ -153,6 +157,33 @@ class UnderFault:
             replace(finding, tables=[*{it.table for it in former}]), self._expected.case
         )
         return finding
+
+    def _with_repeated_work(self, nearest: Match, failed: State, retried: State) -> Match:
+        """Add the work that a half-done request has left, and that its retry has done again.
+
+        The result can equal that of two runs, but the user has seen only one success.
+        """
+        beyond_one_run = self._match(retried, self._once.state).guessing(_AS_TWO_RUNS)
+        skipped_tables = {it.table for it in nearest.differences if not it.is_renewal}
+        skipped_tables |= self._tables_of_finished_requests(failed)
+        repeated = {
+            difference: guess
+            for difference, guess in beyond_one_run.differences.items()
+            if not difference.is_renewal and difference.table not in skipped_tables
+        }
+        return Match(repeated | nearest.differences)
+
+    def _tables_of_finished_requests(self, failed: State) -> set[str]:
+        """Return the tables that only the action's earlier requests have changed.
+
+        Our retry sends these requests again, while a user would repeat only the one that has failed.
+        """
+        tables: set[str] = set()
+        for stop in self._expected.between_calls:
+            since_stop = self._match(failed, stop).differences
+            if all(it.kind in ("extra", "doubled") or it.is_renewal for it in since_stop):
+                tables |= {it.table for it in self._comparison.view(stop)} - {it.table for it in since_stop}
+        return tables
 
     def _own_retry(self, failed: str, done: Match) -> Finding:
         """Judge an action that has retried by itself, and has left the work of two runs."""

@@ -62,6 +62,25 @@ def heals():
     db.set("project", 1)
 
 
+def reserves():
+    db.decr("stock")
+    db.set("basket", 1)
+
+
+def reserves_atomically():
+    db.pipeline().decr("stock").set("basket", 1).execute()
+
+
+def reserves_once():
+    db.sadd("reserved", "item1")
+    db.set("basket", 1)
+
+
+def notifies():
+    call("/messages")
+    db.set("notified", 1)
+
+
 def charges():
     if db.get("paid"):
         return

@@ -83,6 +83,16 @@ def test_each_defect_is_one_finding_and_no_harmless_habit_is_any(capsys):
     assert sorted(it["name"] for it in stored["findings"]) == names_of(result)
 
 
+def test_work_that_a_failed_request_leaves_and_a_retry_repeats_is_to_review(tmp_path):
+    empty_baseline = Rules(baseline=tmp_path / "baseline.toml")
+    result = judged("reserves notifies reserves_atomically reserves_once", "lose-request", empty_baseline)
+    assert {it.name for it in result.to_review} == {"atomic:reserves:db:stock", "atomic:notifies:bank:calls"}
+    assert not result.findings
+    assert [it.validity for it in result.cases] == [Validity.NO, Validity.NO, Validity.YES, Validity.YES]
+    completed = [it.split()[0] for it in result.notes if "a retry completes the work" in it]
+    assert completed == ["reserves_once"]
+
+
 def test_work_that_is_repeated_after_the_reply_is_found_and_can_be_known():
     name = "acknowledged:later:db:mails:doubled"
     result = judged("later", "lose-request,lose-reply", Rules(known=[name], within_s=1))
