@@ -1,6 +1,7 @@
 """What all tests need."""
 
 import gc
+import os
 import signal
 from functools import cache
 from pathlib import Path
@@ -21,6 +22,9 @@ WITH_KERNELS = [Path(__file__).with_name(name) for name in ("checkers", "benchma
 
 # Collection makes many objects that stay. By default, the collector would visit them again and again.
 gc.set_threshold(50_000)
+
+# An exploration would end with a watch of 20 s. The tests of that watch set a time of their own.
+os.environ.setdefault("CROSSWIND_LATE_WATCH_S", "0")
 
 
 @pytest.fixture(scope="session", autouse=True)

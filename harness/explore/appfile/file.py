@@ -170,6 +170,10 @@ KEYS: _Keys = {
     "restart": (_is_texts, 'a list of roles, such as ["api"]'),
     "quiet_s": _SECONDS,
     "within_s": _SECONDS,
+    "late_watch_s": (
+        lambda it: _is_seconds(it) or (type(it) is int and it == 0),
+        "a number of seconds, or 0",
+    ),
     "timeout_s": _SECONDS,
     "start_s": _SECONDS,
     "entry": (_is_text, 'the name of a role, such as "api"'),
@@ -258,7 +262,7 @@ def _app_file(path: Path, table: dict[str, Any]) -> AppFile:
             raise PlanError(
                 f"{key}: {pattern!r:.60} has an error ({error}); expected {KEYS[key][1]}"
             ) from None
-    times = {key: table[key] for key in ("quiet_s", "within_s", "timeout_s") if key in table}
+    times = {key: table[key] for key in ("quiet_s", "within_s", "timeout_s", "late_watch_s") if key in table}
     options: dict[str, Any] = lists | times
     if "baseline" in table:
         options["baseline"] = path.parent / table["baseline"]

@@ -123,6 +123,8 @@ class Rules:
     quiet_s:   how long the stores must stay unchanged until the work counts as ended. None: it is learned,
                and with a worker at least 1.3
     within_s:  how long work may be late after a fault. None: 5, if work goes on after the reply
+    late_watch_s: how long to watch for late work after requests that answered success despite a fault.
+               None: CROSSWIND_LATE_WATCH_S, or else 20. 0: no watch
     timeout_s: how long an action may wait for its reply
     known:     the names of the findings that do not fail the exploration
     baseline:  the file of accepted differences. Each difference that it lacks fails; a missing file is empty
@@ -139,6 +141,7 @@ class Rules:
     known: Sequence[str] = ()
     baseline: str | Path | None = None
     accept: bool = False
+    late_watch_s: float | None = None
 
 
 def folder(app: App) -> Path:

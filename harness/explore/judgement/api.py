@@ -21,6 +21,7 @@ from crosswind.harness.explore.faults.points import ALL, Selection, fault_names
 from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.judgement.accepting import close_baseline, open_baseline
 from crosswind.harness.explore.judgement.actions import Case, Rules
+from crosswind.harness.explore.judgement.late_watch import LateWatch
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.side_effects import SideEffects, Watch
 from crosswind.harness.explore.judgement.source import CaseSource, Shared
@@ -236,13 +237,16 @@ def _search(
     ) as jobs:
         rig.running()
         start_s = time.monotonic() - began_s
+        late_watch = LateWatch(shared, sources)
         try:
             Search(sources, result.seed, shared.progress, jobs).run()
+            late_watch.run()
         finally:
             shared.progress.limits.lift()
             _note_first_round(result, sources, start_s)
             for source in sources:
                 source.close()
+            late_watch.close()
             places = {it.title: place for place, it in enumerate(cases)}
             result.cases.sort(key=lambda it: places[it.name])
             _note_stores(rig, result)

@@ -117,6 +117,7 @@ class Bench:
         if (id(start), after) in self._watched:
             return False
         self._watched |= {(id(start), after), (id(start), None)}
+        self.recovery.end_timers(self.case)
         if after:
             self.run([after], start, lambda _: False)
         self.reset(start, restarts=False)
@@ -204,6 +205,8 @@ class Bench:
                 self.recovery.resets = 0
                 self.traffic.read()
             self.traffic.background.pollers.note_restart()
+        if set(names).issuperset(self.programs):
+            self.recovery.successes.clear()
 
     def _restart_afresh(self) -> None:
         self.stores.reset(self.case.start)

@@ -63,7 +63,7 @@ class Controls:
             # Three small random numbers are often in step by chance, and five seldom are.
             if len(runs) >= times and (len(runs) >= _KEPT_RUNS or not self._drifts(runs)):
                 break
-            runs.append(self.good_run(actions, linger_s))
+            runs.append(self._undisturbed_run(actions, linger_s))
             if any(of_files(it.state) for it in runs):
                 times = max(times, 3 if len(actions) == 1 else 1)
                 if not (of_files(runs[-1].state) and bench.file_noise.at_rest()) and len(runs) > 2:
@@ -79,6 +79,20 @@ class Controls:
         self._explain_differences(actions)
         del runs[:-_KEPT_RUNS]
         self._runs[tuple(actions), id(self._case.start)] = [*runs]
+
+    def _undisturbed_run(self, actions: Sequence[Action], linger_s: float) -> Run:
+        """Return a run without late work of earlier trials, which would be learned as noise."""
+        recovery = self._bench.recovery
+        earlier = self.runs_of(actions)
+        # A restart is slow, and needless as long as the runs are like those before.
+        if earlier and recovery.successes.current() and not recovery.successes.may_disturb_controls:
+            run = self.good_run(actions, linger_s)
+            if not self._differences([earlier[-1], run]):
+                return run
+            recovery.successes.may_disturb_controls = True
+        if recovery.end_timers(self._case):
+            self.run(actions)  # the first run of fresh programs may do more than the others
+        return self.good_run(actions, linger_s)
 
     def run(self, actions: Sequence[Action], linger_s: float = 0.0) -> Run:
         def is_like(state: State, runs: Sequence[Run]) -> bool:

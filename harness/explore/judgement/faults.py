@@ -13,10 +13,11 @@ from crosswind.harness.explore.judgement.actions import Answer, Reply
 from crosswind.harness.explore.judgement.bench import Bench, Run
 from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.judgement.findings import aliases, clause, finding_of, leading, rows_of
+from crosswind.harness.explore.judgement.late_work import Routine, watch
 from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.judgement.recovery import Spoiled, Step
 from crosswind.harness.explore.judgement.replies import answered
-from crosswind.harness.explore.state import Change, Difference, State
+from crosswind.harness.explore.state import Change, Difference, State, differences
 from crosswind.harness.explore.state.differences import column_names
 from crosswind.harness.explore.state.masks import seconds_of, written
 from crosswind.nemesis.nemesis import CLIENT
@@ -64,6 +65,37 @@ class UnderFault:
         if is_refused and (finding := self._refused(reply, state, done)):
             return finding
         return self._atomic(reply, state, done) if done.differences else self._expected.refusal_with_work()
+
+    def judge_after_watch(self, reply: Reply, seconds: float, routine: Routine) -> Finding | None:
+        """Leave the application alone after a success, and judge the state that its late work has left."""
+        late_tables = {it.table for it in watch(self._bench, seconds).changes}
+        state = self._bench.read()
+        done = self._match(state, self._once.state)
+        done.differences = {
+            it: guess for it, guess in done.differences.items() if not routine.changes.hides(it)
+        }
+        if not done.differences:
+            return None
+        finding = self._acknowledged(reply, state, done)
+        if any(it.table in late_tables for it in done.differences):
+            finding.hint = f"This came late, within {seconds:g} s after the reply. Look for a timer."
+        return finding
+
+    def is_still_owed(self, reply: Reply, finding: Finding | None) -> bool:
+        """Tell whether a reply has only promised the work, which is not done yet, and no time was set for that."""
+        if reply.status != "202" or self._bench.rules.within_s or not finding or finding.kind == "doubled":
+            return False
+        return not self._expected.was_hurried
+
+    def leftovers(self, state: State) -> frozenset[str]:
+        """Return the kinds of changes that a run without faults lacks, also in ignored tables. Any may be a job."""
+        view = self._comparison.masks.view
+        return frozenset(
+            f"{it.table}:{it.effect}"
+            for it in differences(view(state), view(self._once.state))
+            if it.got and it.fact.change.store not in ("stub", "smtp")
+            if not (it.is_renewal or self._bench.timed.hides(it))
+        )
 
     def _acknowledged(self, reply: Reply, state: State, done: Match) -> Finding:
         kinds = {it.kind for it in done.unexplained or done.differences}

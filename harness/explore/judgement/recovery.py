@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from enum import StrEnum
 
 from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.successes import RecentSuccesses
 
 # If a case needs a restart again within so many resets, it is cheaper to restart with each of them.
 _SOON = 3
@@ -28,6 +29,7 @@ class Recovery:
     forgetful: the names of the cases and actions whose services are restarted with each reset
     worn:      the symptoms that were seen to appear in freshly started services, without any fault
     resets:    the number of resets since the last restart
+    successes: the requests whose timers a reset does not end
     has_failed: whether no step has helped. The caller clears it
     """
 
@@ -39,6 +41,7 @@ class Recovery:
         self.resets, self.has_failed = 0, False
         self._incurable: dict[str, float] = {}
         self._restarted_for = ""
+        self.successes = RecentSuccesses()
 
     def steps(self, case: Case, symptom: str, *, has_worked: bool = False) -> Iterator[Step]:
         """Take one step after another, and yield after each. The caller stops, and calls `cured`, if it has helped."""
@@ -60,6 +63,10 @@ class Recovery:
             self._restarted_for = case.name
         has_expired = step is not Step.RESET and case.credentials and case.credentials.expire()
         return step is not Step.LOGIN or bool(has_expired)
+
+    def end_timers(self, case: Case) -> bool:
+        """Restart the programs if late work of an earlier trial may be due. Return whether that was needed."""
+        return bool(self.successes.current()) and self.take(case, Step.RESTART)
 
     def cured(self, symptom: str, step: Step) -> None:
         self.cures[symptom] = step

@@ -11,7 +11,9 @@ from crosswind.checkers.verdict import Validity
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged, Rules
 from crosswind.harness.explore.judgement.bench import Bench
 from crosswind.harness.explore.judgement.controls import DID_NOTHING, Runs
+from crosswind.harness.explore.judgement.late_work import Routine
 from crosswind.harness.explore.judgement.learning import Expected
+from crosswind.harness.explore.judgement.successes import late_watch_s
 from crosswind.harness.explore.running.cluster import Cluster
 from crosswind.harness.explore.running.runner import PATIENCE_S, WATCH_S
 from crosswind.harness.explore.running.stopwatch import timed
@@ -31,6 +33,7 @@ class Rig:
     patient:   the links whose callers never give up. probed: the checks that are made only once
     gaps:      the data that cannot be read or reset, also on earlier clusters
     learned:   what was expected of each case, also on earlier clusters
+    routine:   the late work that needs no fault, as far as a watch has shown it
     keeps_cluster: whether the cases have ids and snapshots of this cluster, so that no other cluster can run them
     """
 
@@ -54,6 +57,8 @@ class Rig:
         self.gaps: list[str] = []
         self.learned: dict[str, list[Expected]] = defaultdict(list)
         self._hopeless: set[str] = set()
+        self.late_watch_s = late_watch_s(rules.late_watch_s)
+        self.routine = Routine()
 
     def running(self) -> App:
         """Return the cluster, and start it if it does not run. Raises NotJudged."""
@@ -111,6 +116,7 @@ class Rig:
         stores = self.bench.stores
         if self.has_unverified_trials:
             self.verify()
+        self.bench.recovery.end_timers(self.bench.case)
         while True:
             try:
                 expected = self._recovered(case)

@@ -18,6 +18,7 @@ from crosswind.harness.explore.judgement.recovery import Spoiled, Step
 from crosswind.harness.explore.judgement.replies import answered, with_status
 from crosswind.harness.explore.judgement.rig import Rig
 from crosswind.harness.explore.judgement.serial import Race
+from crosswind.harness.explore.judgement.successes import Success
 from crosswind.harness.explore.races.scenario import OrderedScenario
 from crosswind.harness.explore.running.attempt import Attempt, Plan
 from crosswind.harness.explore.running.scenario import Stuck
@@ -39,6 +40,7 @@ MOST_ATTEMPTS = 10
 _NO_TIMEOUT = (
     "another request has kept waiting on this link, so this one is assumed to have no timeout either"
 )
+_TIMERS_PENDING = "may get late work of an earlier trial"
 UNSTEADY = "each run without faults differs in a new way; name what timers write in `ignore`"
 
 
@@ -57,6 +59,10 @@ class CaseRunner:
         self._may_assume, self._in_full = False, set[Point]()
         self._faulted: list[Message] = []
         self._replies: dict[int, Reply] = {}
+        # The faults whose trials wait for late work.
+        self.watched_alone: set[Point] = set()
+        self._leftovers: frozenset[str] | None = None
+        self._may_be_disturbed = False
 
     @property
     def expected(self) -> Expected:
@@ -88,7 +94,7 @@ class CaseRunner:
         self.expected.trials += 1
         if plan.point is None:
             trial = self._judged(None, lambda it: self._in_order(plan.order, it))
-            return Attempt(trial, trace=self._trace)
+            return Attempt(trial, trace=self._trace, may_be_disturbed=self._may_be_disturbed)
         earlier = plan.repeats.finding if plan.repeats else None
         self._is_repeating = bool(self.rig.options.trial or (earlier and earlier.rule is Rule.ALIVE))
         last = plan.point.faults[-1]
@@ -98,7 +104,21 @@ class CaseRunner:
             last.fault in SILENCES and last.link in self.rig.patient and plan.point not in self._in_full
         )
         trial = self._with_fault(plan.point)
-        return Attempt(trial, self._faulted, assumption=_NO_TIMEOUT if self._may_assume else "")
+        return Attempt(
+            trial,
+            self._faulted,
+            assumption=_NO_TIMEOUT if self._may_assume else "",
+            leftovers=self._leftovers,
+            may_be_disturbed=self._may_be_disturbed,
+        )
+
+    def replay(self, point: Point, *, may_restart: bool) -> Attempt:
+        """Run the action with a fault, and nothing after it, so that its timers and its rows stay."""
+        self._may_assume = False
+        trial = self._once(
+            point, lambda it: self._under_fault(point, it, may_restart=may_restart, is_replay=True)
+        )
+        return Attempt(trial, self._faulted, leftovers=self._leftovers)
 
     def _with_fault(self, point: Point) -> Trial:
         until_s, count = time.monotonic() + _REPEATING_S, 0
@@ -107,6 +127,8 @@ class CaseRunner:
             if point.later and trial.outcome is Outcome.NOT_HIT:  # only some runs have its exchange
                 continue
             if not self._is_repeating or trial.outcome is not Outcome.OK or time.monotonic() > until_s:
+                break
+            if point in self.watched_alone:
                 break
         if trial.finding and trial.finding.rule is Rule.ALIVE and count > 1:
             trial.finding.hint = f"The damage adds up: it showed when the fault had hit {count} times."
@@ -117,7 +139,7 @@ class CaseRunner:
         step, symptom = Step.RESET, ""
         for _ in range(MOST_ATTEMPTS):
             expected, recovery = self.expected, self.bench.recovery
-            if not self.bench.restarted or step is Step.LOGIN:
+            if not self.bench.restarted or step is Step.LOGIN or symptom == _TIMERS_PENDING:
                 recovery.take(expected.case, step)
             self._is_fresh, expected.controls.spoiled = step is not Step.RESET, ""
             try:
@@ -168,6 +190,9 @@ class CaseRunner:
         self._faulted, self.rig.has_unverified_trials = [], True
         expected.suspected, expected.was_hurried = [], False
         self.bench.late_kinds, self.bench.waited_s = set(), 0.0
+        self._leftovers = None
+        recent = self.bench.recovery.successes.current()
+        self._may_be_disturbed = any(it.trial != f"{self.case.title}: {point}" for it in recent)
         try:
             trial.finding = run(trial)
         except Crashed as error:
@@ -192,14 +217,16 @@ class CaseRunner:
                 self.cluster.end()
         return trial
 
-    def _under_fault(self, point: Point, trial: Trial) -> Finding | None:
+    def _under_fault(
+        self, point: Point, trial: Trial, *, may_restart: bool = True, is_replay: bool = False
+    ) -> Finding | None:
         bench, expected, link = self.bench, self.expected, point.faults[-1].link
         is_silence = point.faults[-1].fault in SILENCES
         if self._may_assume and (self.number, link) in self.rig.probed:
             trial.outcome = Outcome.WAITED
             return None
         judge = UnderFault(bench, expected, point)
-        bench.reset(expected.case.start)
+        bench.reset(expected.case.start, restarts=may_restart)
         self.cluster.traffic.begin()
         try:
             with self.cluster.faults(trial, self._patience_s) as faults:
@@ -213,13 +240,8 @@ class CaseRunner:
         except NoEffect:
             if not (trial.hit and is_silence):
                 trial.outcome = Outcome.NOT_HIT
-                run = Run((reply,), bench.settle(lambda _: bench.quiet_s, bench.within_s))
-                if expected.controls.symptom(expected.case.actions, run):
-                    # A dead connection of an earlier fault may have ended the action before this one could hit.
-                    is_broken = reply.answer in (Answer.ERROR, Answer.NONE) and self.cluster.was_hit
-                    if is_broken and judge.stays_alive(_POOL, is_known_to_break=False):
-                        bench.restart(bench.programs)
-                    expected.controls.good_run(expected.case.actions)
+                if not is_replay:
+                    self._recover_after_miss(judge, reply)
                 return None
         trial.excused = judge.excused
         if not is_waiting:
@@ -228,7 +250,9 @@ class CaseRunner:
         self._faulted = self._faulted or [*self.messages]
         for fault in faults:
             fault.release()
-        if finding and finding.rule is Rule.ALIVE:
+        if reply.answer is Answer.SUCCESS and not is_waiting:
+            finding = self._after_success(point, judge, reply, finding, may_watch=not is_replay)
+        if is_replay or (finding and finding.rule is Rule.ALIVE):
             return finding
         is_known = judge.not_alive("", "").name in self.rig.confirmed
         kind = link, point.fault
@@ -248,6 +272,43 @@ class CaseRunner:
         if broken and finding:
             bench.restart(bench.programs)
         return broken.beside(finding) if broken else finding
+
+    def _recover_after_miss(self, judge: UnderFault, reply: Reply) -> None:
+        """Bring the application back if a run that its fault has missed did not do the usual work."""
+        bench = self.bench
+        expected = self.expected
+        run = Run((reply,), bench.settle(lambda _: bench.quiet_s, bench.within_s))
+        if expected.controls.symptom(expected.case.actions, run):
+            # A dead connection of an earlier fault may have ended the action before this one could hit.
+            is_broken = reply.answer in (Answer.ERROR, Answer.NONE) and self.cluster.was_hit
+            if is_broken and judge.stays_alive(_POOL, is_known_to_break=False):
+                bench.restart(bench.programs)
+            expected.controls.good_run(expected.case.actions)
+
+    def _after_success(
+        self, point: Point, judge: UnderFault, reply: Reply, finding: Finding | None, *, may_watch: bool
+    ) -> Finding | None:
+        """Wait for the request's late work if this trial needs that, or else note that some may still come."""
+        watch_s = self.rig.late_watch_s
+        successes = self.bench.recovery.successes
+        state = self.bench.read()
+        is_alone = point in self.watched_alone
+        if watch_s and may_watch and (is_alone or judge.is_still_owed(reply, finding)):
+            # The watch is long, so the timers of earlier trials would fire in it.
+            if successes.current():
+                raise Spoiled(_TIMERS_PENDING)
+            finding = judge.judge_after_watch(reply, watch_s, self.rig.routine)
+            self._faulted = [*self.messages]
+            self._leftovers = frozenset() if is_alone else None
+            if not is_alone:
+                judge.excused.append(
+                    f"watched for late work for {watch_s:g} s after a 202 whose work was missing"
+                )
+            return finding
+        self._leftovers = judge.leftovers(state)
+        name = f"{self.case.title}: {point}"
+        successes.add(Success(name, state, self.expected.comparison, time.monotonic() + watch_s))
+        return finding
 
     @property
     def _patience_s(self) -> float:

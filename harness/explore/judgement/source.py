@@ -15,6 +15,7 @@ from crosswind.harness.explore.faults.priority import Costs
 from crosswind.harness.explore.faults.source import FaultSource
 from crosswind.harness.explore.judgement.actions import Case, LeftOut, NotJudged
 from crosswind.harness.explore.judgement.chance import beside_controls
+from crosswind.harness.explore.judgement.late_work import Call, calls_of
 from crosswind.harness.explore.judgement.learning import Expected
 from crosswind.harness.explore.judgement.planner import CasePlanner
 from crosswind.harness.explore.judgement.rig import Rig
@@ -41,6 +42,7 @@ from crosswind.reports.exploration.result import (
     PAIRS,
     Exploration,
     Outcome,
+    Point,
     Trial,
 )
 
@@ -70,6 +72,33 @@ class Shared:
             self.progress.say(line)
 
 
+@dataclass(frozen=True, slots=True, eq=False)
+class SucceededTrial:
+    """A trial whose request answered success despite its fault, and which is therefore watched for late work."""
+
+    source: CaseSource
+    point: Point
+    plan: Plan
+    made: Attempt
+
+    @property
+    def name(self) -> str:
+        return f"{self.source.case.title}: {self.point}"
+
+    @property
+    def leftovers(self) -> frozenset[str]:
+        return self.made.leftovers or frozenset()
+
+    @property
+    def kills(self) -> bool:
+        return any(it.fault in ("crash", "restart") for it in self.point.faults)
+
+    @property
+    def hit_calls(self) -> set[Call]:
+        hit_exchanges = {it.exchange for it in self.made.faulted if it.fault}
+        return calls_of(it for it in self.made.faulted if it.exchange in hit_exchanges)
+
+
 class CaseSource:
     """Learns a case when its first trial is due. If the case cannot be judged, it ends, and the others go on.
 
@@ -83,6 +112,9 @@ class CaseSource:
         self.entry = CaseResult(case.title, [it.name for it in case.actions])
         self._source: FaultSource | RaceSource | None = None
         self.is_closed = self._has_finding = False
+        self.successes: dict[Point, SucceededTrial] = {}
+        # The failures that did not come back once the timers of other trials were ended.
+        self._dismissed: list[tuple[Plan, Attempt]] = []
 
     @property
     def needed_s(self) -> float:
@@ -129,8 +161,55 @@ class CaseSource:
         return FaultSource(runner, planner, shared.selection, result, progress, options, shared.costs)
 
     def attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+        return self._timed(partial(self._attempt, plan, made))
+
+    def _attempt(self, plan: Plan, made: Attempt | None) -> Attempt:
+        """Make the first attempt, and again on fresh programs if late work of another trial may have failed it."""
         assert self._source
-        return self._timed(partial(self._source.attempt, plan, made))
+        first = self._source.attempt(plan, made)
+        finding = first.trial.finding
+        if not (finding and first.may_be_disturbed) or finding.rule is Rule.ALIVE:
+            return first
+        only_lacks_work = all(it.kind.endswith(":missing") for it in finding.parts)
+        if only_lacks_work or self._shared.rig.confirmed.issuperset(finding.names):
+            return first
+
+        expected = self.runner.expected
+        if self._shared.rig.bench.recovery.end_timers(expected.case):
+            expected.controls.good_run(expected.case.actions[:1])
+        again = self._source.attempt(plan, None)
+        if not again.trial.finding:
+            self._dismissed.append((plan, first))
+        return again
+
+    def settle_dismissed(self, *, is_explained: bool) -> None:
+        """Drop the dismissed failures if late work explains them. Otherwise they may be rare bugs, so confirm them."""
+        if is_explained:
+            self._dismissed.clear()
+        while self._dismissed:
+            with self.working():
+                made = self.confirm(*self._dismissed[-1])
+                if made.trial.outcome in (Outcome.FAIL, Outcome.FLAKY):
+                    self.replace_trial(made)
+            self._dismissed.pop()
+
+    def close_dismissed(self) -> None:
+        """Record the dismissed failures that the search had no time to settle."""
+        for _, made in self._dismissed:
+            made.trial.outcome = Outcome.FLAKY
+            made.trial.notes.append("late work of another trial may have caused it")
+            self.replace_trial(made)
+
+    def replace_trial(self, made: Attempt) -> None:
+        """Record a failure that has shown only after the search, in place of its trial's first result."""
+        trial = made.trial
+        whole = self._shared.result
+        whole.trials[:] = [it for it in whole.trials if (it.case, it.name) != (self.case.title, trial.name)]
+        self._record(trial)
+        if self._has(whole.failures):
+            self.entry.validity = Validity.NO
+        elif self._has(whole.unconfirmed):
+            self.entry.validity = Validity.UNKNOWN
 
     def confirm(self, plan: Plan, failed: Attempt) -> Attempt:
         return self._timed(partial(self._confirm, plan, failed))
@@ -159,9 +238,14 @@ class CaseSource:
     def learn(self, plan: Plan, made: Attempt) -> None:
         assert self._source
         self._source.learn(plan, made)
-        trial, rig, whole = made.trial, self._shared.rig, self._shared.result
-        if trial.outcome is Outcome.WAITED or trial.is_assumed:
-            return
+        if plan.point and made.leftovers is not None:
+            self.successes[plan.point] = SucceededTrial(self, plan.point, plan, made)
+        if made.trial.outcome is not Outcome.WAITED and not made.trial.is_assumed:
+            self._record(made.trial)
+
+    def _record(self, trial: Trial) -> None:
+        rig = self._shared.rig
+        whole = self._shared.result
         trial.case = self.case.title
         if finding := whole.add(trial, text.command(self._result, trial), rig.rules.known):
             self._shared.progress.say(found_line(finding))

@@ -54,6 +54,8 @@ class Attempt:
     has_deviated: whether the run took another course than planned, so that a pass says nothing about the plan
     seconds: its share of the search's time. stall_s: the longest stall of the machine during the attempt, or 0
     assumption: why the runner has skipped or shortened the trial, which then comes again in the last round
+    leftovers: if an action answered success despite the fault, the kinds of changes that runs without faults lack
+    may_be_disturbed: whether late work of another trial may have landed in this one
     """
 
     trial: Trial
@@ -68,6 +70,8 @@ class Attempt:
     seconds: float = 0.0
     stall_s: float = 0.0
     assumption: str = ""
+    leftovers: frozenset[str] | None = None
+    may_be_disturbed: bool = False
 
     @property
     def needs_another(self) -> bool:

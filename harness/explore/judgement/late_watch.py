@@ -1,0 +1,296 @@
+"""The end of a search: watches for late work after the requests that answered success despite a fault.
+
+Such a request may have started a timer, for example to send a call again. Its trial has ended long before that fires.
+So these trials are replayed one after another, and share one watch. If the application stays quiet, that is all.
+Otherwise a control shows what it also does without faults, and the suspects are watched alone and judged as usual.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from crosswind.checkers.words import count
+from crosswind.harness.explore.judgement.actions import LeftOut, NotJudged
+from crosswind.harness.explore.judgement.comparison import Comparison
+from crosswind.harness.explore.judgement.late_work import Call, LateWork, calls_of, watch
+from crosswind.harness.explore.judgement.recovery import Step
+from crosswind.harness.explore.judgement.source import CaseSource, Shared, SucceededTrial
+from crosswind.harness.explore.judgement.successes import Success
+from crosswind.harness.explore.running.attempt import Attempt, attempt
+from crosswind.harness.explore.running.runner import FailsWithoutFault
+from crosswind.harness.explore.search.confirm import confirm
+from crosswind.harness.explore.state import Change, Difference, StoreError
+from crosswind.harness.scripted import Crashed
+from crosswind.reports.account import Effect
+from crosswind.reports.exploration.result import BLIND_SPOTS
+
+# An earlier replay may have left a dead connection in a pool, on which the next request fails.
+_REPLAY_TRIES = 3
+_NOT_REPLAYED = "its request did not answer success again, so it was not watched for late work"
+_LIKE_A_FINDING = "it was not watched for late work, since another fault at its exchange has a late finding"
+
+
+class LateWatch:
+    """The watch of one search. `run` may be interrupted at any time; `close` then says what was left out."""
+
+    def __init__(self, shared: Shared, sources: Sequence[CaseSource]) -> None:
+        self._shared = shared
+        self._rig = shared.rig
+        self._sources = sources
+        self._watch_s = shared.rig.late_watch_s
+        self._done: set[SucceededTrial] = set()
+        self._watched_count = 0
+        self._has_control = False
+        # When the current watch began, and whether a watch has seen work that no control explains.
+        self._began_s: float | None = None
+        self._saw_late_work = False
+        self._is_explaining = False
+        self._problem = ""
+
+    @property
+    def _trials(self) -> list[SucceededTrial]:
+        return [it for source in self._sources for it in source.successes.values()]
+
+    def run(self) -> None:
+        """Watch all trials that need it, and record their findings. Raises Stopped at a limit."""
+        if not self._watch_s:
+            return
+        self._shared.progress.case = "after the search"
+        try:
+            self._rig.renewing(self._watch_all)
+        except (NotJudged, LeftOut, StoreError, Crashed, FailsWithoutFault) as error:
+            self._problem = str(error).partition("\n")[0] or "a run failed without any fault"
+            return
+        for source in self._sources:
+            source.settle_dismissed(is_explained=self._saw_late_work)
+
+    def close(self) -> None:
+        """Say how long the search has watched, and enter a gap if that was not enough."""
+        result = self._shared.result
+        setting = f"late_watch_s={self._watch_s:g}"
+        if self._watched_count:
+            trials = _described(self._watched_count)
+            result.note(f"watched for late work for {self._watch_s:g} s (late_watch_s) after {trials}")
+        for source in self._sources:
+            source.close_dismissed()
+
+        unwatched = [it for it in self._trials if it not in self._done]
+        if not unwatched:
+            return
+        subject = f"late work after {_described(len(unwatched))}"
+        if not self._watch_s:
+            result.note(f"{subject} was not watched for, since {setting}")
+            return
+        if self._problem:
+            reason = f"the watch has failed: {self._problem}"
+        elif self._is_explaining:
+            reason = "a watch saw some, but the search ended before its cause was found; give it more time"
+        else:
+            watched_s = min(time.monotonic() - self._began_s, self._watch_s) if self._began_s else 0
+            reason = f"the watch was cut short after {watched_s:.0f} s of {setting}"
+        effect = Effect.UNKNOWN if self._problem or self._is_explaining else Effect.INCOMPLETE
+        result.account.leave_out(BLIND_SPOTS, subject, reason, effect)
+
+    def _watch_all(self) -> None:
+        trials = [it for it in self._trials if it not in self._done]
+        # A row that a request has left may be a timer's job, so each kind of such rows must stay for a whole watch.
+        failed = self._shared.result.failures
+        keepers = {
+            (it.source, it.leftovers): it
+            for it in trials
+            if it.leftovers and not any(it.made.trial is each for each in failed)
+        }
+        last = next((it for it in keepers.values() if not it.kills), None)
+        # A crash ends the timers of earlier replays. Slow replays come early, so that few timers fire during one.
+        shared = sorted(
+            (it for it in trials if it not in keepers.values()),
+            key=lambda it: (not it.kills, -it.made.trial.seconds),
+        )
+        self._watch_together([*shared, last] if last else shared)
+        for trial in keepers.values():
+            self._watch_alone(trial)
+
+    def _watch_together(self, trials: Sequence[SucceededTrial]) -> None:
+        trials = [it for it in trials if it not in self._done]
+        if len(trials) < 2:
+            for trial in trials:
+                self._watch_alone(trial)
+            return
+
+        started_s = time.monotonic()
+        replayed, work = self._replay(trials)
+        if replayed:
+            self._wait(work)
+        if self._rig.routine.subtract_from(work):
+            self._is_explaining = True
+            self._run_control(time.monotonic() - started_s)
+        if work := self._rig.routine.subtract_from(work):
+            self._saw_late_work = True
+            self._find_cause(trials, work)
+        elif replayed:
+            self._finish(replayed)
+            self._is_explaining = False
+            self._watch_together(trials)
+        else:
+            for trial in trials:
+                self._watch_alone(trial)
+        self._is_explaining = False
+
+    def _replay(self, trials: Sequence[SucceededTrial]) -> tuple[list[SucceededTrial], LateWork]:
+        """Replay trials without restarts. Return those whose timers still live, and the late work that came between."""
+        replayed: list[SucceededTrial] = []
+        work = LateWork()
+        known_calls = self._known_calls()
+        for trial in trials:
+            self._shared.progress.doing(f"replaying {trial.name}")
+            app = self._rig.running()
+            exits = len(app.restarts)
+            for _ in range(_REPLAY_TRIES):
+                made = trial.source.runner.replay(trial.point, may_restart=not replayed)
+                if made.leftovers is not None:
+                    break
+            if not self._rig.cluster.is_running:
+                return [], work
+            if len(app.restarts) > exits and not trial.kills:
+                replayed.clear()
+            if made.leftovers is None:
+                continue
+            replayed.append(trial)
+            work.calls |= calls_of(made.faulted) - known_calls
+            if self._is_new(trial, made):
+                work.changes += trial.source.runner.expected.suspected
+        return replayed, work
+
+    def _known_calls(self) -> set[Call]:
+        calls = calls_of(self._rig.bench.idle)
+        for trial in self._trials:
+            calls |= calls_of(trial.made.faulted)
+        return calls
+
+    def _wait(self, work: LateWork) -> None:
+        """Make one watch, and add what it sees to `work`. A call that is safely repeated does not count."""
+        self._shared.progress.doing(f"watching for late work for {self._watch_s:g} s")
+        self._began_s = self._began_s or time.monotonic()
+        bench = self._rig.bench
+        successes = bench.recovery.successes.current()
+        try:
+            seen = watch(bench, self._watch_s)
+        except Crashed:
+            with suppress(Crashed):
+                self._rig.cluster.end()
+            work.calls.add(("", "", "the end of a role"))
+            return
+        # A stub records each call as a change, so its calls tell nothing more.
+        work.calls |= {it for it in seen.calls if bench.kinds.get(it[1]) != "stub"}
+        for change in seen.changes:
+            if _is_safe_repeat(change.fact.change, successes):
+                self._saw_late_work = True
+            elif not self._is_ignored(change):
+                work.changes.append(change)
+
+    def _is_ignored(self, change: Difference) -> bool:
+        comparison = Comparison(self._rig.rules, ())
+        return all(comparison.is_ignored(change.table, path) for path in change.columns or [""])
+
+    def _run_control(self, seconds: float) -> None:
+        """Learn the late work of fresh programs that meet no fault, once for a search."""
+        if self._has_control:
+            return
+        self._shared.progress.doing(f"watching for {seconds:.0f} s what happens without faults")
+        self._restart(self._trials[0].source)
+        for source in dict.fromkeys(it.source for it in self._trials):
+            expected = source.runner.expected
+            expected.controls.good_run(expected.case.actions)
+        work = watch(self._rig.bench, seconds)
+        self._rig.routine.learn(work)
+        self._has_control = True
+        for table in sorted({it.table for it in work.changes if not self._is_ignored(it)}):
+            self._shared.result.note(
+                f"late changes of `{table}` that also come without faults are not judged"
+            )
+
+    def _find_cause(self, trials: Sequence[SucceededTrial], work: LateWork) -> None:
+        """Watch the trials alone whose fault hit a server that got late work. Without any, halve the trials."""
+        servers = {server for _, server, _ in work.calls} | {
+            it.table.partition(":")[0] for it in work.changes
+        }
+        suspects = [it for it in trials if it.point.target in servers]
+        # Most faults hit a database, so that one of its calls must fit too.
+        providers = {role for role, kind in self._rig.bench.kinds.items() if kind in ("stub", "smtp")}
+        suspects = [it for it in suspects if it.point.target in providers or it.hit_calls & work.calls]
+        if not suspects:
+            self._watch_together(trials[: len(trials) // 2])
+            self._is_explaining = True
+        for trial in suspects:
+            self._watch_alone(trial)
+        self._is_explaining = not suspects
+        self._watch_together(trials)
+
+    def _watch_alone(self, trial: SucceededTrial) -> None:
+        """Repeat a trial with a watch of its own, and record a new difference if another such repeat confirms it."""
+        if trial in self._done:
+            return
+        source = trial.source
+        was_explaining = self._is_explaining
+        source.runner.watched_alone.add(trial.point)
+        self._began_s = self._began_s or time.monotonic()
+        made = self._attempt(trial)
+        if not made.trial.hit or (made.leftovers is None and not made.trial.finding):
+            self._leave_out(trial, _NOT_REPLAYED)
+            return
+
+        if self._is_new(trial, made):
+            self._is_explaining = True
+            self._run_control(self._watch_s)
+            if any(map(self._rig.routine.changes.hides, source.runner.expected.suspected)):
+                made = self._attempt(trial)
+        if self._is_new(trial, made):
+            made = confirm(made, lambda: self._attempt(trial), source.runner.fresh, self._shared.result)
+        if self._is_new(trial, made):
+            self._saw_late_work = True
+            source.replace_trial(made)
+        self._finish([trial])
+        self._is_explaining = was_explaining
+        if any(made.trial is it for it in self._shared.result.failures):
+            self._is_explaining = False
+            self._leave_out_alike(trial)
+
+    def _attempt(self, trial: SucceededTrial) -> Attempt:
+        self._shared.progress.doing(f"watching for {self._watch_s:g} s after {trial.name}")
+        self._restart(trial.source)
+        return attempt(trial.source.runner, replace(trial.plan, assumption="", repeats=None))
+
+    def _restart(self, source: CaseSource) -> None:
+        """End all timers. The first run of fresh programs may have other exchanges, so it is made here."""
+        expected = source.runner.expected
+        self._rig.bench.recovery.take(expected.case, Step.RESTART)
+        expected.controls.good_run(expected.case.actions)
+
+    def _is_new(self, trial: SucceededTrial, made: Attempt) -> bool:
+        """Tell whether an attempt has a difference that the trial lacked during the search."""
+        return not trial.source.symptoms(made.trial) <= trial.source.symptoms(trial.made.trial)
+
+    def _finish(self, trials: Sequence[SucceededTrial]) -> None:
+        self._done.update(trials)
+        self._watched_count += len(trials)
+        self._began_s = None
+
+    def _leave_out_alike(self, failed: SucceededTrial) -> None:
+        for trial in failed.source.successes.values():
+            if trial not in self._done and trial.hit_calls == failed.hit_calls:
+                self._leave_out(trial, _LIKE_A_FINDING)
+
+    def _leave_out(self, trial: SucceededTrial, reason: str) -> None:
+        self._done.add(trial)
+        self._shared.result.account.leave_out(BLIND_SPOTS, trial.name, reason)
+
+
+def _is_safe_repeat(change: Change, successes: Sequence[Success]) -> bool:
+    return any(it.is_repeated_safely_by(change) for it in successes)
+
+
+def _described(number: int) -> str:
+    return f"{count(number, 'trial')} whose request answered success despite a fault"

@@ -1,0 +1,112 @@
+"""A service on Redis and a stub. If a call to the bank fails, it answers 202 and leaves the rest to a timer."""
+
+import itertools
+import os
+import smtplib
+import threading
+import time
+import urllib.request
+import uuid
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import redis
+
+DELAY_S = float(os.environ["DELAY_S"])
+db = redis.from_url(f"redis://{os.environ['DB']}", protocol=2, driver_info=None)
+order_numbers = itertools.count()
+
+
+def charge(**headers):
+    request = urllib.request.Request(f"http://{os.environ['BANK']}/charges", b"{}", headers)
+    urllib.request.urlopen(request).close()
+
+
+def charge_or_later(work, **headers):
+    try:
+        charge(**headers)
+    except OSError:
+        threading.Timer(DELAY_S, work).start()
+        return 202
+    return 200
+
+
+def resends():
+    return charge_or_later(charge)
+
+
+def resends_with_key():
+    key = {"Idempotency-Key": uuid.uuid4().hex}
+    return charge_or_later(lambda: charge(**key), **key)
+
+
+def resends_with_new_key():
+    first, second = ({"Idempotency-Key": uuid.uuid4().hex} for _ in range(2))
+    return charge_or_later(lambda: charge(**second), **first)
+
+
+def send_receipt():
+    with smtplib.SMTP(os.environ["MAIL"], local_hostname="localhost") as server:
+        server.sendmail("shop@example.com", "ann@example.com", "Subject: Receipt\r\n\r\nThank you.")
+
+
+def mails_late():
+    send_receipt()
+    return charge_or_later(send_receipt)
+
+
+def gives_up():
+    return charge_or_later(lambda: None)
+
+
+def writes_late():
+    db.incr("paid")
+    return charge_or_later(lambda: db.incr("paid"))
+
+
+def reads_its_order():
+    order = f"order:{next(order_numbers)}"
+    db.set(order, "open")
+    return charge_or_later(lambda: db.exists(order) and charge())
+
+
+def leaves_a_job():
+    try:
+        charge()
+    except OSError:
+        db.zadd("retries", {"charge": time.time() + DELAY_S})
+        return 202
+    return 200
+
+
+def always_writes_late():
+    threading.Timer(DELAY_S, lambda: db.rpush("welcome", "hello")).start()
+    return gives_up()
+
+
+def plain():
+    charge()
+    db.set("plain", 1)
+    return 200
+
+
+def take_jobs():
+    while True:
+        time.sleep(0.3)
+        if db.zremrangebyscore("retries", 0, time.time()):
+            charge()
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        try:
+            status = globals()[self.path[1:]]()
+        except (redis.RedisError, OSError):
+            status = 500
+        self.send_response(status)
+        self.end_headers()
+
+
+if __name__ == "__main__":
+    if os.environ["TAKES_JOBS"]:
+        threading.Thread(target=take_jobs, daemon=True).start()
+    ThreadingHTTPServer((os.environ["HOST"], int(os.environ["PORT"])), Handler).serve_forever()

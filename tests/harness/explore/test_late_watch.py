@@ -1,0 +1,124 @@
+"""Late work after a request that answered success despite a fault, on broken services and their correct twins."""
+
+import shutil
+
+import pytest
+
+import crosswind
+from crosswind import Rules, Validity
+from crosswind.harness.errors import PlanError
+from crosswind.harness.explore.judgement import late_watch
+from crosswind.harness.explore.judgement.actions import Case
+from crosswind.harness.explore.judgement.api import explore_cases
+from crosswind.harness.explore.judgement.successes import LATE_WATCH_VARIABLE, late_watch_s
+from crosswind.reports.exploration.judgement import verdict
+from crosswind.system.servers.smtp import Smtp
+from tests.harness.explore.test_judgement import ENV, names_of, posting
+
+needs_redis = pytest.mark.skipif(not shutil.which("redis-server"), reason="needs Redis")
+pytestmark = [pytest.mark.systems, needs_redis]
+DOUBLE_CHARGE = "acknowledged:{}:bank:calls:doubled"
+
+
+@pytest.fixture(autouse=True)
+def _in_a_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def explored(names, faults="lose-reply", *, delay_s=2, watch_s=3.5, ignore=(), only="bank", **options):
+    env = ENV | {
+        "MAIL": "{mail}",
+        "DELAY_S": str(delay_s),
+        "TAKES_JOBS": "yes" if "leaves_a_job" in names else "",
+    }
+    roles = {
+        "db": crosswind.Redis(),
+        "bank": crosswind.Stub(),
+        "mail": Smtp(),
+        "api": crosswind.Program("{python} {here}/resending.py", port=8000, env=env),
+    }
+    cases = [Case((posting(it),)) for it in names.split()]
+    rules = Rules(late_watch_s=watch_s, ignore=ignore)
+    return explore_cases(
+        roles, cases, rules, faults, title="t", command=lambda it: it.name, only=only, **options
+    )
+
+
+@pytest.mark.long
+def test_a_call_that_is_sent_again_after_15_s_is_found_by_default(monkeypatch):
+    monkeypatch.delenv(LATE_WATCH_VARIABLE)
+    result = explored("resends", delay_s=15, watch_s=None, fail_fast=True)
+    assert names_of(result) == [DOUBLE_CHARGE.format("resends")]
+    assert result.findings[0].trials[0].startswith("resends: lose-reply api -> bank")
+
+
+@pytest.mark.long
+def test_the_twins_share_one_watch_and_the_pass_says_how_long_it_was(monkeypatch, capsys):
+    watches = []
+    watch = late_watch.watch
+
+    def counted(bench, seconds):
+        watches.append(seconds)
+        return watch(bench, seconds)
+
+    monkeypatch.setattr(late_watch, "watch", counted)
+    result = explored("resends_with_key gives_up")
+    assert result.exit_code == 0
+    assert not result.to_review
+    assert watches == [3.5]
+    assert "watched for late work for 3.5 s (late_watch_s) after 2 trials" in capsys.readouterr().out
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("name", "finding"),
+    [
+        ("writes_late", "acknowledged:writes_late:db:paid:different"),
+        ("resends_with_new_key", DOUBLE_CHARGE.format("resends_with_new_key")),
+        ("mails_late", "acknowledged:mails_late:mail:mails:doubled"),
+        ("reads_its_order", DOUBLE_CHARGE.format("reads_its_order")),
+        ("leaves_a_job", DOUBLE_CHARGE.format("leaves_a_job")),
+    ],
+)
+def test_late_work_is_a_finding_of_its_own_trial_although_resets_follow(name, finding):
+    result = explored(f"{name} gives_up", ignore=["retries"])
+    assert names_of(result) == [finding]
+    assert [it.validity for it in result.cases] == [Validity.NO, Validity.YES]
+
+
+@pytest.mark.long
+def test_late_work_is_not_blamed_on_later_trials_or_lost_in_their_crashes():
+    result = explored("resends plain", "lose-reply,crash", delay_s=0.7, only="")
+    assert [it.name for it in result.findings if it.rule == "acknowledged"] == [
+        DOUBLE_CHARGE.format("resends")
+    ]
+    assert all(it.startswith("resends: lose-reply") for it in result.findings[-1].trials)
+    assert not result.unconfirmed
+    assert not any("without faults" in it for it in result.gaps)
+
+
+@pytest.mark.long
+def test_late_work_that_needs_no_fault_is_no_finding():
+    result = explored("always_writes_late gives_up")
+    assert result.exit_code == 0
+    assert not result.to_review
+
+
+@pytest.mark.long
+def test_a_202_may_do_its_work_late_but_must_do_it():
+    result = explored("gives_up resends_with_key", "lose-request")
+    assert names_of(result) == ["acknowledged:gives_up:bank:calls:missing"]
+
+
+@pytest.mark.long
+def test_a_watch_that_the_time_limit_cuts_short_is_a_gap():
+    result = explored("resends gives_up", delay_s=500, watch_s=600, time_limit_s=20)
+    assert verdict(result)[0] == "INCOMPLETE"
+    assert any("the watch was cut short" in it for it in result.gaps)
+
+
+@pytest.mark.parametrize("text", ["soon", "-1", "nan", "inf"])
+def test_a_watch_needs_a_number_of_seconds(text, monkeypatch):
+    monkeypatch.setenv(LATE_WATCH_VARIABLE, text)
+    with pytest.raises(PlanError, match=f"{LATE_WATCH_VARIABLE}=.*expected a number of seconds"):
+        late_watch_s(None)
