@@ -75,6 +75,7 @@ class Keeper:
             tree.look(thoroughly=thoroughly)
             versions = ((path, tree.original(path), now) for path, now in tree.changed.items())
             changed += [(name, *it) for it in versions if it[1] != it[2] and it[0] not in tree.unreadable]
+            changed += [(name, *folder) for folder in tree.changed_folders()]
             gaps += [(name, *it) for it in tree.unreadable.items()]
         return changed, gaps
 

@@ -18,6 +18,7 @@ from typing import NamedTuple
 from crosswind.clusters.confinement.folders import walk
 from crosswind.clusters.files import databases
 from crosswind.clusters.files.contents import Contents
+from crosswind.clusters.files.folder_modes import FolderModes
 from crosswind.clusters.files.watching import Watcher
 
 # A file that has changed within the last tick of the kernel's clock may change again with the same time.
@@ -26,7 +27,7 @@ _FOLDER, _REPLACED_FOLDER = "folder", "replaced folder"
 
 
 class Version(NamedTuple):
-    """A version of a file. kind: "file", "link" or "sqlite"."""
+    """A version of a file. kind: "file", "link", "sqlite", or "folder", of which only the mode counts."""
 
     kind: str
     digest: str
@@ -63,8 +64,12 @@ class Tree:
         self._originals: dict[str, Version | None] = {}
         self.changed: dict[str, Version | None] = {}
         self.unreadable: dict[str, str] = {}
+        self._folder_modes = FolderModes()
         paths = [it for it in self._touched(thoroughly=True) if not self._is_as_below(it)]
         self._old_folders = {path for path, stamp in self._stamps.items() if stamp == _FOLDER}
+        for path, stamp in self._stamps.items():
+            if stamp in (_FOLDER, _REPLACED_FOLDER):
+                self._folder_modes.begin(path, place.upper)
         self._originals = self._read_all(paths)
         with self._inside():
             files = (path for path, it in self._originals.items() if it and it.kind == "file")
@@ -82,6 +87,13 @@ class Tree:
         for path, version in self._read_all(self._touched(thoroughly=thoroughly)).items():
             if version != self.original(path) or path in self.changed:
                 self.changed[path] = version
+
+    def changed_folders(self) -> Iterator[tuple[str, Version, Version]]:
+        """Yield (path, first version, version now) of the folders with a new mode. Their paths end with a slash."""
+        for path, now in self._folder_modes.changed.items():
+            first = self._folder_modes.first(path)
+            assert first is not None
+            yield f"{path}/", Version("folder", "", first, -1, -1), Version("folder", "", now, -1, -1)
 
     def original(self, path: str) -> Version | None:
         if path not in self._originals:
@@ -101,13 +113,27 @@ class Tree:
     def restore(self, wanted: Mapping[str, Version | None]) -> list[str]:
         """Give files these versions. Return the databases for which their programs must be restarted."""
         held = []
+        files = {path: version for path, version in wanted.items() if not path.endswith("/")}
         with self._inside():
-            for path, version in sorted(wanted.items(), key=lambda it: bool(it[1])):
+            for path, version in sorted(files.items(), key=lambda it: bool(it[1])):
                 if path not in self.unreadable and version != (now := self.changed[path]):
                     self._stamps[path] = "reset"
                     if not self._write(self._path(path), now, version):
                         held.append(path)
+        self._restore_folders(wanted)
         return held
+
+    def _restore_folders(self, wanted: Mapping[str, Version | None]) -> None:
+        """Give folders their modes, also those that the reset has just made again for their files."""
+        folders = {str(folder) for path in wanted for folder in Path(path).parents} - {"/"}
+        for folder in folders:
+            self._folder_modes.look(folder, self.place.upper, self.place.lowers)
+        modes = {path: first for path, first, _ in self.changed_folders() if path[:-1] in folders}
+        modes |= {path: version for path, version in wanted.items() if version and path.endswith("/")}
+        with self._inside():
+            for path, version in modes.items():
+                if self._path(path).is_dir() and _has_no_link(self._path(path)):
+                    self._path(path).chmod(version.mode)
 
     def _touched(self, *, thoroughly: bool) -> set[str]:
         """Return the paths whose stamps have changed, and all below the folders that were removed or replaced."""
@@ -115,6 +141,8 @@ class Tree:
         found = set()
         for path in paths | self.changed.keys() | (self._stamps.keys() if is_all else set()):
             before, stamp = self._stamps.get(path), _stamp(self.place.upper + path)
+            if {before, stamp} & {_FOLDER, _REPLACED_FOLDER}:
+                self._folder_modes.look(path, self.place.upper, self.place.lowers)
             if stamp == before:
                 continue
             self._stamps[path] = stamp
@@ -207,6 +235,7 @@ class Tree:
                 databases.restore(file, self._contents.read(wanted.digest))
             except sqlite3.OperationalError:
                 return False
+            _set_access(file, wanted)
             return True
         if kinds == ("file", None) and _is_open(file):  # the program would go on writing a deleted file
             os.truncate(file, 0)
@@ -233,6 +262,13 @@ class Tree:
         for path in (file, *made):
             with contextlib.suppress(OSError):  # a user namespace lacks that owner
                 os.lchown(path, version.uid, version.gid)
+
+
+def _set_access(file: Path, version: Version) -> None:
+    with contextlib.suppress(OSError):  # a user namespace lacks that owner
+        os.lchown(file, version.uid, version.gid)
+    if stat.S_IMODE(file.lstat().st_mode) != version.mode:
+        file.chmod(version.mode)
 
 
 def _below(folder: str) -> Iterator[str]:

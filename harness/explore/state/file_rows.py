@@ -11,10 +11,13 @@ from dataclasses import replace
 from functools import lru_cache
 from pathlib import PurePosixPath
 
+from crosswind.clusters.files.tree import Version
 from crosswind.harness.explore.state.masks import TIME, leaves, without_tokens, written
 from crosswind.harness.explore.state.tracker import Change, Row, paired
 
 _MOST_LINES, _MOST_CHARACTERS = 200, 2**20
+# The mode that a new file has unless its row says otherwise.
+USUAL_MODE = 0o644
 # A folder whose name is a date, an id or a part of a hash.
 _NUMBERED = re.compile(r"(?<=/)(?:[^/]{1,2}|[\da-fA-F-]+|[^/]*\d[^/]*\d[^/]*)(?:/.*)?$")
 # A path or a word with a digit, and the spaces that align it.
@@ -52,6 +55,34 @@ def of_file(table: str, name: str, old: Row | None, new: Row | None) -> Iterator
             return
     if old != new:
         yield Change(table, name, old and {**named, **_short(old)}, new and {**named, **_short(new)}, "file")
+
+
+def with_mode(changes: Sequence[Change], old: Version | None, new: Version | None) -> list[Change]:
+    """Add the column `mode` to the changes of a file's content, if the mode is new."""
+    if not new or new.kind == "link" or new.mode == (old.mode if old else USUAL_MODE):
+        return list(changes)
+    return [
+        replace(
+            change,
+            old={**change.old, "mode": f"{old.mode:o}"} if change.old and old else change.old,
+            new=change.new and {**change.new, "mode": f"{new.mode:o}"},
+        )
+        for change in changes
+    ]
+
+
+def of_access(table: str, name: str, old: Version | None, new: Version | None) -> list[Change]:
+    """Return the change of a file's mode and owner as a row of its own, for a file whose content gives no new row."""
+    if not new:
+        return []
+    named = {"name": name} if name else {}
+    before = _access(old or new._replace(mode=USUAL_MODE))
+    after = _access(new)
+    return [Change(table, name, named | before, named | after, "file")] if before != after else []
+
+
+def _access(version: Version) -> dict[str, str]:
+    return {"mode": f"{version.mode:o}", "owner": f"{version.uid}:{version.gid}"}
 
 
 def _is_document(text: str) -> bool:

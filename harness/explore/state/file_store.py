@@ -194,10 +194,19 @@ class Files:
         images = [it.digest if it and it.kind == "sqlite" else "" for it in (old, new)]
         if any(images):
             name, tables = without_tokens(self._name(*file)), self._ask("tables", *images)
-            return [it for table, *rows in tables for it in self._tables.changes(f"{name}:{table}", *rows)]
+            changes = [it for table, *rows in tables for it in self._tables.changes(f"{name}:{table}", *rows)]
+            # A copy of the database may have another owner than the user's file, so only its mode counts.
+            if new and new.mode != (old.mode if old else file_rows.USUAL_MODE):
+                changes += file_rows.of_access(*self._row_of(file), old, new)
+            return changes
         parts = self._muted_parts.get(self._row_of(file), ())
         before, after = (file_rows.without(self._content(it), parts) for it in (old, new))
         changes = [*file_rows.of_file(*self._row_of(file), before, after)]
+        changes = file_rows.with_mode(changes, old, new)
+        # A timer that replaces its file may give it a new mode too.
+        is_rewritten_noise = parts and (old and old.digest) != (new and new.digest)
+        if not (is_rewritten_noise or any(change.new for change in changes)):
+            changes += file_rows.of_access(*self._row_of(file), old, new)
         if any(re.search(it, self._name(*file)) for it in self._ignore):
             self._muted.add(self._row_of(file))
             self._remarks.note(
@@ -207,7 +216,7 @@ class Files:
         return changes
 
     def _content(self, version: Version | None) -> Row | None:
-        if not version:
+        if not version or version.kind == "folder":
             return None
         text, size = self._ask("text", version.digest)
         return {"text": text, "bytes": size, "content": version.digest[:12]}

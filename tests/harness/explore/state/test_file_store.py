@@ -170,3 +170,31 @@ def test_a_mount_and_the_layer_of_a_container(is_fixed, app):
     names, output = explore(app, 'compose = "compose.yml"', arguments, is_fixed=is_fixed)
     found = ["acknowledged:upload:api:/etc/photos/*.png:doubled", "serial:sell+sell:api:/app/shop.bin:stock"]
     assert names == ([] if is_fixed else found) and "each start: `api:/app/running`" in output, output
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("confine", ["overlay", "copy"], indirect=True)
+def test_modes_are_read_and_reset(confine, tmp_path):  # noqa: F811
+    app = tmp_path / "mine/app"
+    write(app, {"key": "1", "shared/a": "", "private/a": "2"})
+    make_database(app / "db")
+    sandbox, shell = confine()
+    shell("chmod 700 private")
+    show = "stat -c '%n %a' key db shared private"
+    start = shell(show)
+    with closing(Files(InView(sandbox, app), pytest.fail, (), Remarks())) as files:
+        shell("chmod 600 key db; chmod 777 shared; echo a > new; chmod 755 new")
+        delta = files.delta()
+        end = shell(show)
+        modes = {change.table.rstrip("/"): change.new["mode"] for change in files.changes(delta)}
+        assert modes == {"key": "600", "db": "600", "shared": "777", "*": "755"}
+
+        for wanted, shown in (({}, start), (delta, end), ({}, start)):
+            files.restore(wanted)
+            assert files.delta() == wanted
+            assert shell(show) == shown
+
+        shell("rm -r private")
+        files.restore({})
+        assert not files.delta()
+        assert shell(show) == start

@@ -1,0 +1,47 @@
+"""The modes of the folders that a tree had at the start."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+from collections.abc import Sequence
+
+
+class FolderModes:
+    """Tracks modes. A new folder has none to go back to, because a reset does not remove it.
+
+    changed: {path: its mode now} of the folders whose mode is not the first one
+    """
+
+    def __init__(self) -> None:
+        self._first: dict[str, int | None] = {}
+        self.changed: dict[str, int] = {}
+
+    def begin(self, path: str, upper: str) -> None:
+        """Record a folder that is there at the start."""
+        self._first[path] = _mode(upper + path)
+        self.changed.pop(path, None)
+
+    def first(self, path: str) -> int | None:
+        return self._first.get(path)
+
+    def look(self, path: str, upper: str, lowers: Sequence[str]) -> None:
+        """Read a path's mode again, if it is a folder."""
+        self.changed.pop(path, None)
+        now = _mode(upper + path)
+        if now is None:
+            return
+        if path not in self._first:
+            modes = (_mode(lower + path) for lower in lowers)
+            self._first[path] = next((mode for mode in modes if mode is not None), None)
+        if self._first[path] not in (None, now):
+            self.changed[path] = now
+
+
+def _mode(path: str) -> int | None:
+    with contextlib.suppress(OSError):
+        status = os.lstat(path)
+        if stat.S_ISDIR(status.st_mode):
+            return stat.S_IMODE(status.st_mode)
+    return None
