@@ -38,6 +38,32 @@ def read(system: Any, *, with_contents: bool = False) -> Facts:
     Raises ClusterError.
     with_contents: whether secrets and configs that come from a variable get its value as their `content`
     """
+    users = _config(_files(system))
+    if with_contents:
+        values = secret_variables(system, users)
+        for thing in _from_variables(users):
+            thing["content"] = values.get(thing.pop("environment"), "").replace("$", "$$")
+    return users
+
+
+def secret_variables(system: Any, users: Facts) -> dict[str, str]:
+    """Return the variables that secrets and configs come from, also those of `.env`. Raises ClusterError."""
+    names = [thing["environment"] for thing in _from_variables(users)]
+    if not names:
+        return {}
+    # Only Compose knows all its sources of variables, so a further service asks for them.
+    asking = {"image": SIDE, "environment": {name: f"${{{name}-}}" for name in names}}
+    answer = _config([*_files(system), Path("-")], json.dumps({"services": {SIDE: asking}}))
+    values = answer["services"][SIDE]["environment"]
+    return {name: value.replace("$$", "$") for name, value in values.items() if value}
+
+
+def _from_variables(users: Facts) -> list[Facts]:
+    things = [*users.get("secrets", {}).values(), *users.get("configs", {}).values()]
+    return [thing for thing in things if "environment" in thing]
+
+
+def _files(system: Any) -> list[Path]:
     system = Description.of(system)
     folder = Path(inspect.getfile(system.owner("compose") or system.kind)).parent
     names = [system.compose] if isinstance(system.compose, str | Path) else system.compose
@@ -45,20 +71,7 @@ def read(system: Any, *, with_contents: bool = False) -> Facts:
     for file in files:
         if not file.is_file():
             raise ClusterError(f"compose is {system.compose!r}, but there is no file {file}")
-    users = _config(files)
-    things = [
-        it for kind in ("secrets", "configs") for it in users.get(kind, {}).values() if "environment" in it
-    ]
-    if things and with_contents:
-        # Only Compose knows all its sources of variables, so a further service asks for them.
-        asking = {
-            "image": SIDE,
-            "environment": {it["environment"]: f"${{{it['environment']}-}}" for it in things},
-        }
-        values = _config([*files, Path("-")], json.dumps({"services": {SIDE: asking}}))["services"][SIDE]
-        for it in things:
-            it["content"] = values["environment"][it.pop("environment")]
-    return users
+    return files
 
 
 def _config(files: list[Path], text: str = "") -> Facts:

@@ -163,7 +163,9 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
         file = self._data_dir / "compose.json"
         file.write_text(json.dumps(copy, indent=2))
         options = ["--env-file", os.devnull, "-p", up.slot.project, "up", "--detach", "--build"]
-        await compose_command.run([file], options, {}, UP_WITHIN_S)
+        # The copy reads no `.env`, but Compose takes the values of secrets from variables only now.
+        variables = await asyncio.to_thread(compose_copy.secret_variables, self.description, users)
+        await compose_command.run([file], options, variables, UP_WITHIN_S)
         python = exec_command(f"{up.slot.project}-{compose_copy.SIDE}-1")
         self._network = await start_shaper(python, self._seed, up.failures.put_nowait)
         await self._find(up)
