@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -45,6 +46,7 @@ class Service:
     gap:       for such a store, the gap that a call to it causes
     published: {port in the container: port on this machine}
     copies:    the files and folders that `private_copies.fill` copies into its container
+    unknown_image: if its image may be a store that Crosswind does not know, the gap that a call to it causes
     """
 
     name: str
@@ -56,6 +58,7 @@ class Service:
     copies: Sequence[private_copies.Copy] = ()
     is_store: bool = False
     gap: str = ""
+    unknown_image: str = ""
 
     @property
     def once(self) -> bool:
@@ -102,10 +105,18 @@ class Stack:
     refusals: Sequence[str] = ()
     certificate: str = field(default="", repr=False)
 
+    @property
+    def unknown_images(self) -> list[Service]:
+        """The services that may be stores, and that another service may call."""
+        programs = [service for service in self.services.values() if not (service.is_store or service.once)]
+        return [service for service in programs if service.unknown_image] if len(programs) > 1 else []
+
     def lines(self) -> list[str]:
         """Return a line for each service, note and gap, so that the user can check what Crosswind has found."""
         width = max(map(len, self.services))
         found = [f"{name:{width}}  {service}" for name, service in self.services.items()]
+        if names := ", ".join(service.name for service in self.unknown_images):
+            found.append(f"unknown images, each a gap once another service calls it: {names}")
         return [
             *found,
             *self.notes,
@@ -155,6 +166,9 @@ def stack_of(
         if other or service.login:
             service = replace(service, is_store=True)
             data |= {*_data_folders(it)}
+        elif not service.once and "kind" not in said.get(it.name, {}) and compose_stores.is_unknown_image(it):
+            service = replace(service, unknown_image=_unknown_image(it))
+        gaps += _hook_gaps(it)
         services[it.name] = service
     file = copy.deepcopy(users)
     for it in settings:
@@ -163,6 +177,9 @@ def stack_of(
             own |= rabbitmq_census.variables("0.0.0.0", it.get(rabbitmq_census.ARGUMENTS))
     notes = [f"{folder} holds a store's data, and is empty in the copy" for folder in sorted(data)]
     notes += _own_volumes(file)
+    notes += [
+        f"{it.name} has `pre_stop`, which the copy does not run" for it in settings if it.said.get("pre_stop")
+    ]
     copies = private_copies.replace_mounts(file, data)
     for name, given in private_copies.replace_contents(file).items():
         copies[name] += given
@@ -172,6 +189,26 @@ def stack_of(
     secrets |= {f"{name}.login_password": it.login.password for name, it in services.items() if it.login}
     services = {name: replace(it, copies=copies[name]) for name, it in services.items()}
     return Stack(file, services, [*dict.fromkeys(gaps)], notes, secrets, refusals)
+
+
+def _unknown_image(service: Settings) -> str:
+    """Return the gap of a service whose image may be a store, with the setting that closes it."""
+    key = json.dumps(service.name) if "." in service.name else service.name
+    return (
+        f"Crosswind does not know the image {service.said.get('image')}, so it may be a store that is neither"
+        f' read nor reset; if it is none, write `services.{key} = "server"` in an app.toml, or else give its'
+        f" kind there, if it is one of: {', '.join(SIGNS)}"
+    )
+
+
+def _hook_gaps(service: Settings) -> list[str]:
+    """Return a gap for each hook of a start. Compose runs hooks itself, but the engine starts the copy's containers."""
+    return [
+        f"{service.name} has `{hook}`, which the copy does not run; move its commands to `prepare`,"
+        f" and write `{hook}: !reset []` in a second Compose file"
+        for hook in ("pre_start", "post_start")
+        if service.said.get(hook)
+    ]
 
 
 def _service(it: Settings, corrected: Mapping[str, Any]) -> Service:

@@ -7,6 +7,7 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Literal
 
+from crosswind.clusters.container import redis_users
 from crosswind.clusters.container.compose_settings import Settings
 
 Protocol = Literal["postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq"]
@@ -84,9 +85,16 @@ _OTHERS = re.compile(
     r"(rabbitmq|mongo(db)?|(cp-)?kafka|redpanda|(cp-)?zookeeper|nats|pulsar|activemq|(eclipse-)?mosquitto|beanstalkd"
     r"|elasticsearch|opensearch|solr|meilisearch|typesense|qdrant|weaviate|minio|seaweedfs|localstack|azurite"
     r"|dynamodb-local|memcached|clickhouse|cassandra|scylla|cockroach|mssql|oracle|neo4j|couch(db|base)|influxdb"
+    r"|kafka-native|confluent-local|cp-server|elasticmq(-native)?|localstack-pro|moto|yugabyte|tidb"
     r"|azure-sql-edge|mongodb-atlas-local|chroma|milvus"
     r"|etcd|consul|vault)(-server|-community-server|-classic|-artemis|-free|-xe|-ce)?"
 )
+# Images that keep no data: proxies, poolers, and mail catchers, which are judged by their mails.
+_WITHOUT_DATA = re.compile(
+    r"nginx(-unprivileged)?|caddy|haproxy|traefik|envoy|httpd|pgbouncer|mail(pit|hog|dev|catcher)"
+)
+# Images that only run the code that is mounted into them.
+_LANGUAGES = re.compile(r"python|node|ruby|php|golang|rust|perl|elixir|bun|deno|openjdk|eclipse-temurin")
 _OF_OTHER_IMAGES = re.compile(
     r"POSTGRESQL_.*|POSTGRES_(DATABASE|USERNAME|POSTGRES_.*)|.*_(ARGS|FLAGS|PORT_NUMBER)"
 )
@@ -124,6 +132,18 @@ def other_store(service: Settings) -> str | None:
     parts = re.sub(r"(:[^/]*)?(@.*)?$", "", service.image.get("Name", "")).split("/")
     found = _OTHERS.fullmatch(parts[-1]) or (parts[-1] == "server" and _OTHERS.fullmatch(parts[-2:][0]))
     return found[1] if found and not is_tool(service) else None
+
+
+def is_unknown_image(service: Settings) -> bool:
+    """Return whether a service that is no known store runs a pulled image, which may be a store all the same."""
+    image = service.said.get("image")
+    builds = [other for other in service.users["services"].values() if "build" in other]
+    if "build" in service.said or any(other.get("image") == image for other in builds):
+        return False
+    has_code = any(mount["type"] == "bind" for mount in service.said.get("volumes", ()))
+    if has_code and _LANGUAGES.fullmatch(_image_name(service)):
+        return False
+    return not _WITHOUT_DATA.fullmatch(_image_name(service))
 
 
 def is_tool(service: Settings) -> bool:
@@ -207,13 +227,19 @@ def login_of(service: Settings, protocol: Protocol) -> Login:
             line.strip() for it in words if it.endswith(".conf") for line in service.text(it).splitlines()
         ]
         of_file = [
-            word for it in lines if it.startswith(("port ", "requirepass ")) for word in _split(f"--{it}")
+            word
+            for it in lines
+            if it.startswith(("port ", "requirepass ", "user ", "aclfile "))
+            for word in _split(f"--{it}")
         ]
         words = [*of_file, *words, *_split(get("REDIS_ARGS", "REDIS_EXTRA_FLAGS", "VALKEY_EXTRA_FLAGS"))]
         user, database, password = "", "", _option(words, "--requirepass")
         # The official image ignores REDIS_PASSWORD, but a script of the user's may pass it on.
         if not password and (is_bitnami or any(it.endswith(".sh") for it in service.programs)):
             password = get("REDIS_PASSWORD", "VALKEY_PASSWORD")
+        for line in service.text(_option(words, "--aclfile")).splitlines():
+            words += _split(f"--{line.strip()}")
+        user, password = redis_users.login(words, password)
         port = _option(words, "--port") or get("REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER")
     return Login(protocol, int(port) if port.isdecimal() else SIGNS[protocol].port, user, password, database)
 

@@ -205,3 +205,70 @@ def test_a_class_with_nodes_keeps_its_backend_unless_it_asks(nodes, network, bac
     system = SimpleNamespace(compose="compose.yml", **{"nodes": nodes} if nodes else {})
     with pytest.raises(LookupError, match=backend):
         crosswind.start(system, network=network).__enter__()
+
+
+@pytest.mark.parametrize(
+    ("service", "login"),
+    [
+        (of("redis", "--user", "default", "on", ">pw", "~*", "+@all", "--save", ""), ("", "pw")),
+        (of("redis", "--user default on >pw ~* +@all"), ("", "pw")),
+        (of("redis", "sh", "-c", "redis-server --user default on \">$$P\" '&*' +@all", P="a b"), ("", "a b")),
+        (of("redis/redis-stack", REDIS_ARGS="--user default on >pw +@all"), ("", "pw")),
+        (of("redis", "--requirepass", "old", "--user default on >pw +@all"), ("", "pw")),
+        (of("redis", "--user default off", "--user web on >a +get", "--user ops on >b +@all"), ("ops", "b")),
+        (of("redis", "--requirepass", "pw", "--user web on >a +get"), ("", "pw")),
+        (of("redis", "--user default on nopass +@all"), ("", "")),
+    ],
+)
+def test_the_login_of_a_redis_user(service, login):
+    found = stack(cache=service).services["cache"].login
+    assert (found.user, found.password) == login
+
+
+@pytest.mark.parametrize("settings", ["user default on >pw +@all", "aclfile /c/users.acl"])
+def test_a_redis_user_in_a_file(settings, tmp_path):
+    (tmp_path / "redis.conf").write_text(settings)
+    (tmp_path / "users.acl").write_text("user default on >pw +@all\n")
+    cache = of("redis", "redis-server", "/c/redis.conf") | {"volumes": [bind(tmp_path, "/c")]}
+    assert stack(cache=cache).services["cache"].login.password == "pw"
+
+
+@pytest.mark.parametrize(
+    "image",
+    [
+        "apache/kafka-native:4.0.0",
+        "confluentinc/confluent-local",
+        "confluentinc/cp-server",
+        "softwaremill/elasticmq-native",
+        "localstack/localstack-pro",
+        "motoserver/moto",
+        "yugabytedb/yugabyte",
+        "pingcap/tidb",
+    ],
+)
+def test_more_stores_that_cannot_be_read(image):
+    assert "is a store that Crosswind can neither read nor reset" in stack(it=of(image)).services["it"].gap
+
+
+def test_only_a_pulled_image_that_nobody_has_explained_is_unknown(tmp_path):
+    found = stack(
+        {"told": "server", "only-a-port": {"port": 80}},
+        api={"build": {"context": tmp_path}},
+        jobs={},
+        front=of("nginx:1"),
+        db=of("postgres"),
+        mounted=of("node:22") | {"volumes": [bind(tmp_path, "/app")]},
+        told=of("acme/queue"),
+        queue=of("acme/queue"),
+        **{"only-a-port": of("acme/queue")},
+    )
+    assert [name for name, it in found.services.items() if it.unknown_image] == ["queue", "only-a-port"]
+    assert 'services.queue = "server"' in found.services["queue"].unknown_image
+    assert "unknown images, each a gap once another service calls it: queue, only-a-port" in found.lines()
+
+
+@pytest.mark.parametrize(("hook", "is_gap"), [("pre_start", True), ("post_start", True), ("pre_stop", False)])
+def test_a_hook_that_is_not_run_is_named(hook, is_gap):
+    found = stack(api={hook: [{"command": ["./seed"]}]})
+    assert f"api has `{hook}`, which the copy does not run" in found.lines()[-1]
+    assert bool(found.gaps) == is_gap
