@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import re
-from email import message_from_bytes, policy
-from email.message import Message
 
+from crosswind.clusters.proxies.exchanges import mails
 from crosswind.clusters.proxies.exchanges.errors import Replace
 from crosswind.clusters.proxies.exchanges.exchange import Side
 from crosswind.clusters.proxies.exchanges.parser import Parser, starts_with
@@ -19,9 +17,7 @@ _MESSAGE = "send mail"
 _CLOSING = Replace(
     "421 Service not available", b"421 4.3.2 Service not available, closing transmission channel\r\n"
 )
-# How much of a mail is read, and how much of its text goes into the log of exchanges.
-_MOST_BYTES, _MOST_CHARACTERS = 256 * 1024, 2000
-_MARKUP = re.compile(r"<style\b[^<>]*>[^<]*|<[^<>]*>", re.IGNORECASE)
+_MOST_LINE_BYTES = 2**20
 
 
 class Smtp(Parser):
@@ -44,8 +40,8 @@ class Smtp(Parser):
             self._in_flight.add(exchange, data := bytearray())
             if code == b"354":
                 exchange.name, exchange.refusal = _MESSAGE, _CLOSING
-                while (line := (yield from stream.line(_MOST_BYTES))) != b".":
-                    data += (line.removeprefix(b".") + b"\n")[: _MOST_BYTES - len(data)]
+                while (line := (yield from stream.line(_MOST_LINE_BYTES))) != b".":
+                    data += (line.removeprefix(b".") + b"\n")[: mails.MOST_BYTES - len(data)]
                 continue
             line = yield from stream.line()
             verb, *words = ["AUTH"] if code == b"334" else line.decode("latin-1").upper().split(" ")
@@ -57,7 +53,7 @@ class Smtp(Parser):
             if verb == "BDAT":
                 if not (words and words[0].isdecimal()):
                     raise Unreadable
-                chunks += yield from stream.read(int(words[0]), _MOST_BYTES - len(chunks))
+                chunks += yield from stream.read(int(words[0]), mails.MOST_BYTES - len(chunks))
                 data += chunks if exchange.name == _MESSAGE else b""
             else:
                 data += line
@@ -88,29 +84,4 @@ class Smtp(Parser):
             elif is_accepted and exchange.name == "RCPT":
                 recipients += re.findall(r": *<?([^\s>]*)", data.decode(errors="replace"))[:1]
             elif is_accepted and exchange.name == _MESSAGE:
-                exchange.mail = _row(recipients, bytes(data))
-
-
-def _row(recipients: list[str], data: bytes) -> str:
-    """Return, as JSON, what the reader of a mail sees. Its date and its MIME boundaries differ each time."""
-    mail = message_from_bytes(data)
-    parts = [it for it in mail.walk() if not it.is_multipart()]
-    texts = (it for it in parts if it.get_content_maintype() == "text" and not it.get_filename())
-    row = {
-        "to": ", ".join(sorted(recipients)),
-        "subject": str(policy.default.header_fetch_parse("subject", str(mail.get("subject", "")))),
-        "text": next(filter(None, map(_text, texts)), ""),
-        "attachments": ", ".join(filter(None, (it.get_filename() for it in parts))),
-        "id": str(mail.get("message-id", "")),
-    }
-    return json.dumps({name: it[:_MOST_CHARACTERS] for name, it in row.items() if it})
-
-
-def _text(part: Message) -> str:
-    body = part.get_payload(decode=True)
-    assert isinstance(body, bytes)
-    try:
-        text = body.decode(part.get_content_charset("utf-8"), "replace")
-    except (LookupError, ValueError):
-        text = body.decode(errors="replace")
-    return " ".join((_MARKUP.sub(" ", text) if part.get_content_subtype() == "html" else text).split())
+                exchange.mail = mails.row_of(recipients, bytes(data))

@@ -10,7 +10,6 @@ from itertools import islice, product
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.comparison import Match, call_of
 from crosswind.harness.explore.state import Difference
-from crosswind.harness.explore.state.differences import column_names
 from crosswind.reports.exploration.finding import Finding, Part, Row, Rule
 from crosswind.reports.secrets import hide
 
@@ -49,7 +48,7 @@ def finding_of(
     """Return a finding with all the differences of `match`. first: those that name it"""
     groups: dict[tuple[str, str, tuple[str, ...]], list[Difference]] = defaultdict(list)
     for it in dict.fromkeys([*first, *match.differences]):
-        columns = filter(None, [call_of(it.fact), *column_names(it.columns)])
+        columns = filter(None, [call_of(it.fact), *it.baseline_columns])
         groups[it.table, it.effect, tuple(columns)].append(it)
     finding = Finding(rule, case.name, sentence, [*dict.fromkeys(it.table for it in first)], kind)
     finding.parts = [

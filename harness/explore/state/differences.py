@@ -16,6 +16,8 @@ from crosswind.reports.words import shorten
 _PASSWORD_HASH = re.compile(r"\$\w[\w-]*\$\S+|\b(?:pbkdf2|argon2|scrypt|bcrypt|md5|sha\d+)\w*[$:]\S+")
 _MOST_VALUES, _MOST_CHARACTERS = 16, 60
 _MOST_PAIRS = 10_000
+# {a kind of store: the columns that earlier releases did not read}
+_LATER_COLUMNS = {"smtp": ("links", "attached", "more_text"), "file": ("mode", "owner")}
 _FIELD = re.compile(r"[^\W\d]+(?:-[^\W\d]+)*")
 
 
@@ -48,6 +50,17 @@ class Difference:
         if (self.got and self.wanted) or self.fact.kind == "insert":
             return self.paths
         return tuple(sorted({path for path, _ in (*self.fact.values, *self.fact.renewed)}))
+
+    @property
+    def baseline_columns(self) -> list[str]:
+        """Return the columns that an entry of a baseline must name.
+
+        An entry for a mail's text or a file's content was written without the links or the mode that differ with it.
+        So these count only where nothing else differs.
+        """
+        names = column_names(self.columns)
+        later = _LATER_COLUMNS.get(self.fact.change.store, ())
+        return [name for name in names if name.partition(".")[0] not in later] or names
 
     @property
     def is_renewal(self) -> bool:

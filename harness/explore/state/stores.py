@@ -123,9 +123,22 @@ def stores_of(app: App, skip: Collection[str] = ()) -> list[Store]:
     servers = [
         it for it, role in app.roles.items() if role not in {*known, *app.external} and app.node(it).address
     ]
-    if unread or len(servers) > 1 or any(it.kind == "smtp" for it in stores):
-        stores.append(Store("the exchanges", "exchanges", tracker=partial(Exchanges, app, unread)))
+    unknown = _unknown_images(app, skip)
+    if unread or unknown or len(servers) > 1 or any(it.kind == "smtp" for it in stores):
+        tracker = partial(Exchanges, app, unread, unknown=unknown)
+        stores.append(Store("the exchanges", "exchanges", tracker=tracker))
     return stores
+
+
+def _unknown_images(app: App, skip: Collection[str]) -> dict[str, str]:
+    """Return {role: its gap} for the services of a Compose file that may be stores, and that another may call."""
+    stack = _stack(app)
+    services = stack.unknown_images if stack else ()
+    return {
+        holders.role_of(service.name): service.unknown_image
+        for service in services
+        if service.name not in skip
+    }
 
 
 def _of_compose(app: App, skip: Collection[str]) -> tuple[list[Store], dict[str, str]]:
