@@ -34,10 +34,8 @@ def listen() -> None:
 
 def _serve(listener: Any) -> None:
     while True:
-        with (
-            contextlib.closing(socket(fileno=listener._accept()[0])) as caller,
-            contextlib.suppress(Exception),
-        ):
+        caller = socket(fileno=listener._accept()[0])
+        with contextlib.closing(caller), contextlib.suppress(Exception):
             thread, descriptor = map(int, caller.recv(256).split()[:2])
             for frame in _sender(thread, descriptor) if descriptor else ():
                 code = frame.f_code
