@@ -14,7 +14,23 @@ from crosswind.system.interface import Start
 
 LOGS = ("stdout.log", "stderr.log")
 # The user `nobody`. Some servers look their user up, so /etc/passwd must know it.
-NOT_ROOT = ("unshare", "--map-user=65534", "--map-group=65534", "--")
+_APPEAR_AS_NOBODY = "unshare --map-user=65534 --map-group=65534 --"
+# Docker forbids `unshare`. There the node really becomes `nobody`, and keeps root's access to files,
+# because its directory is root's. Without no_setuid_fixup, access(2) would ignore that capability.
+_BECOME_NOBODY = (
+    "setpriv --reuid=65534 --regid=65534 --clear-groups --securebits=+no_setuid_fixup"
+    " --inh-caps=+dac_override --ambient-caps=+dac_override --"
+)
+_REFUSAL = (
+    "this server refuses root, and neither unshare nor setpriv works here; run Crosswind as an ordinary user"
+)
+# The node's own machine chooses, since it may be another one than ours.
+_LEAVE_ROOT = (
+    f'{_APPEAR_AS_NOBODY} true 2>/dev/null && exec {_APPEAR_AS_NOBODY} "$@";'
+    f' {_BECOME_NOBODY} true && exec {_BECOME_NOBODY} "$@";'
+    f' echo "{_REFUSAL}" >&2; exit 1'
+)
+NOT_ROOT = ("sh", "-c", _LEAVE_ROOT, "not-root")
 
 
 def checked(said: object, node: str) -> Start:
