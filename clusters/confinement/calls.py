@@ -36,11 +36,15 @@ if os.uname().machine == "x86_64":
     WRITES = {257: Places(0, 1, 2), 2: Places(None, 0, 1), 266: Places(1, 2), 263: Places(0, 1)}
     WRITES |= dict.fromkeys((84, 85, 87), _PATH)
     WRITES |= dict.fromkeys((264, 265, 316), Places(2, 3)) | dict.fromkeys((82, 86, 88), Places(None, 1))
+    MKDIRS = {83: _PATH, 258: Places(0, 1)}
+    BIND = 49
     RENAMED = {82: _PATH, 264: Places(0, 1), 316: Places(0, 1)}
     CHANGES = {268: Places(0, 1), 452: Places(0, 1, 3), 260: Places(0, 1, 4), 280: Places(0, 1, 3)}
     CHANGES |= dict.fromkeys((76, 90, 92, 132, 188, 197, 235), _PATH) | dict.fromkeys((91, 93, 190, 199), _FD)
 else:
     WRITES = {56: Places(0, 1, 2), 36: Places(1, 2), 35: Places(0, 1)}
+    MKDIRS = {34: Places(0, 1)}
+    BIND = 200
     RENAMED = dict.fromkeys((38, 276), Places(0, 1))
     WRITES |= dict.fromkeys((37, 38, 276), Places(2, 3))
     CHANGES = {53: Places(0, 1), 452: Places(0, 1, 3), 54: Places(0, 1, 4), 88: Places(0, 1, 3)}

@@ -12,18 +12,24 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 
-from crosswind.clusters.confinement import enter, warden
+from crosswind.clusters.confinement import copies, enter, warden
 from crosswind.clusters.confinement.connections import Policy
 from crosswind.clusters.confinement.view import TREE, View
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.supervisor_client import python_env
 
+_NO_MOVES = (
+    "On this kernel, confined programs cannot rename or link a file into another folder (EXDEV, Invalid"
+    " cross-device link). If yours must, use Linux 5.19 or later, or allow user namespaces."
+)
+
 
 class Sandbox:
     """One view and its warden, which last at most as long as this process. Raises ClusterError.
 
-    projects, others, may_write: see `Folders`
+    projects, others, may_write, sockets: see `Folders`
     log:       gets a line of JSON for each outside server that a program calls
+    write_log: see `RefusedWrites`
     strangers: children of this process that are not ours, as after `redis-server & exec crosswind`
     lacks:     see `Warden`. users: the path of the view's user namespace, if it has one
     """
@@ -35,8 +41,16 @@ class Sandbox:
         may_write: Sequence[Path] = (),
         log: Path = Path(os.devnull),
         strangers: Collection[int] = (),
+        *,
+        sockets: Sequence[Path] = (),
+        write_log: Path = Path(os.devnull),
     ) -> None:
-        plan = {"folders": [projects, others, may_write], "log": log, "strangers": [*strangers]}
+        plan = {
+            "folders": [projects, others, may_write, sockets],
+            "log": log,
+            "write_log": write_log,
+            "strangers": [*strangers],
+        }
         self._process = subprocess.Popen(
             [sys.executable, "-m", warden.__name__, json.dumps(plan, default=str)],
             env=python_env(os.environ),
@@ -65,6 +79,12 @@ class Sandbox:
             " (overlay: {overlay}; Landlock: {landlock})",
         }
         return [text.format_map(self.lacks) for name, text in phrases.items() if name in self.lacks]
+
+    def limits(self) -> list[str]:
+        """Return a sentence for each ordinary thing that confined programs cannot do on this machine."""
+        if self.view.is_copy and "landlock" not in self.lacks and copies.landlock_version() == 1:
+            return [_NO_MOVES]
+        return []
 
     def command(self, command: Sequence[object], policy: Policy) -> list[str]:
         """Return a command that runs the given one confined. That one must first change its directory."""

@@ -22,7 +22,7 @@ from crosswind.clusters.proxies.socket_watch.owners import Owners
 
 _DNS_PORT, _WEB_PORTS = 53, (80, 443)
 # The machine's own services, which the C library, loggers and browsers call.
-_OF_THE_MACHINE = re.compile(
+OF_THE_MACHINE = re.compile(
     r"(/var)?/(run|lib)/(systemd|nscd|dbus|sss|samba|avahi-daemon)/|/run/user/\d+/(bus|wayland-\d+)$|/dev/log$"
     r"|@?/tmp/\.X11-unix/"
 )
@@ -138,7 +138,7 @@ class Connections:
             name, is_new = str(path), status.st_ctime >= self._began_s
             listeners = {it.inode for it in _unix_servers() if it.file == status.st_ino % 2**32}
         # The kernel does not list the sockets of other network namespaces, so an old file counts as foreign.
-        if (is_new and self._are_own(listeners)) or _OF_THE_MACHINE.match(name):
+        if (is_new and self._are_own(listeners)) or OF_THE_MACHINE.match(name):
             return None
         if lead:
             return call.connect_to(lead, socket.AF_UNIX)

@@ -67,12 +67,17 @@ class Copier:
                     copy.symlink_to(path)
                 elif entry.is_dir():
                     self.copy(path, whole=True)
-                elif shutil.disk_usage(self._tree).free < entry.stat().st_size + _KEPT_FREE_BYTES:
+                elif not self._has_room(entry.stat().st_size):
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
                 else:
                     shutil.copy2(path, copy)
                     if _WITH_PATHS.search(entry.path) and entry.stat().st_size < _SMALL_BYTES:
                         self._relocate(copy)
+
+    def _has_room(self, size: int) -> bool:
+        disk = shutil.disk_usage(self._tree)
+        is_unlimited = disk.total == 0  # as ramfs reports
+        return is_unlimited or disk.free >= size + _KEPT_FREE_BYTES
 
     def _relocate(self, copy: Path) -> None:
         text = os.fsdecode(copy.read_bytes())
@@ -91,9 +96,14 @@ class Copier:
         return True
 
 
+def landlock_version() -> int:
+    """Return the version of Landlock's ABI. Raises OSError."""
+    return libc("syscall", _CREATE_RULESET, 0, 0, 1)
+
+
 def ruleset(folders: Folders) -> int:
     """Return Landlock's rules, which allow writes only to the writable folders. Raises OSError."""
-    rights = _RIGHTS[min(3, libc("syscall", _CREATE_RULESET, 0, 0, 1))]
+    rights = _RIGHTS[min(3, landlock_version())]
     rules = libc("syscall", _CREATE_RULESET, struct.pack("Q", rights), 8, 0)
     # A rule covers all below its folder. So if a project lies in /tmp, only its neighbours get one.
     above_protected = {above for it in folders.private | folders.linked for above in it.parents}

@@ -23,9 +23,17 @@ class Folders:
     linked:    what else their links lead to. It is read-only, even in a temporary folder
     may_write: what programs write for real with the user's consent, and Crosswind's temporary folder
     temporary: devices and temporary folders
+    sockets:   Unix sockets that programs may call
     """
 
-    def __init__(self, projects: Sequence[str], others: Sequence[str], may_write: Sequence[str]) -> None:
+    def __init__(
+        self,
+        projects: Sequence[str],
+        others: Sequence[str],
+        may_write: Sequence[str],
+        sockets: Sequence[str] = (),
+    ) -> None:
+        self.sockets = [real(it) for it in sockets]
         self.may_write = [*map(real, may_write), real(scratch.own_directory())]
         temporary = {real(it) for it in ("/tmp", "/var/tmp", "/dev", "/dev/shm", "/proc")}
         given = [it for it in map(real, (*projects, *others)) if it.name and os.path.isdir(it)]  # noqa: PTH112

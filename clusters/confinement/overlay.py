@@ -1,17 +1,18 @@
-"""Builds a view as a mount namespace: overlays cover the private folders, and nearly all else is read-only."""
+"""Builds a view as a mount namespace: overlays cover what programs could write, and nearly all else is read-only."""
 
 from __future__ import annotations
 
 import contextlib
 import itertools
 import os
-import re
 import shutil
+import stat
 import struct
 import tempfile
 from pathlib import Path
 
 from crosswind.clusters.confinement.calls import AT_FDCWD
+from crosswind.clusters.confinement.connections import OF_THE_MACHINE
 from crosswind.clusters.confinement.enter import libc
 from crosswind.clusters.confinement.folders import (
     MOST_SEARCHED,
@@ -23,12 +24,21 @@ from crosswind.clusters.confinement.folders import (
     real,
     walk,
 )
+from crosswind.clusters.confinement.machine_folders import (
+    MOST_READ,
+    OF_THE_KERNEL,
+    ROOT,
+    Mounts,
+    writable_folders,
+)
 from crosswind.clusters.machine import namespaces
 from crosswind.clusters.proxies.socket_watch import sockets
 
 # From <linux/mount.h>. The calls exist since Linux 5.12.
 _OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
 _CLONE, _FROM_DESCRIPTOR, _RECURSIVE, _READ_ONLY = 1, 4, 0x8000, 1
+_NO_AUTOMOUNT, _EMPTY_PATH = 0x800, 0x1000
+_MAKE_READ_ONLY = struct.pack("4Q", _READ_ONLY, 0, 0, 0)
 _MOST_COPIED_BYTES = 2**20
 
 
@@ -39,43 +49,132 @@ def build(folders: Folders, tree: Path) -> list[int]:
     handles = [
         os.open(f"/proc/self/ns/{it}", os.O_RDONLY) for it in (["mnt"] if is_admin else ["user", "mnt"])
     ]
-    if Path("/") in folders.may_write:
+    if ROOT in folders.may_write:
         return handles
+
     mounts = {it: _clone(it) for it in (*folders.temporary, *folders.may_write)}
-    # A socket cannot be reached through an overlay. Those of the project stay, so that a service can replace them.
-    with contextlib.suppress(OSError):
-        for path in {real(it.name) for it in sockets.unix() if it.name.startswith("/")}:
-            if is_within(path, folders.private) and not is_within(
-                path, (*folders.projects, *folders.may_write)
-            ):
-                with contextlib.suppress(OSError):
-                    mounts[path] = _clone(path)
-    overlays = _Overlays(folders, tree)
+    kept_sockets = _sockets(folders)
+    for path in kept_sockets:
+        with contextlib.suppress(OSError):
+            mounts[path] = _clone(path)
+    overlays = _Overlays(folders, tree, kept_sockets)
     for folder in outermost(folders.private):
         overlays.cover(folder)
         mounts[folder] = _clone(below(tree, folder))
-    _make_read_only(Path("/"))
+    mounts = overlays.cover_machine() | mounts
+
+    _make_read_only(ROOT)
     mounts |= {it: _clone(it) for it in folders.linked if is_within(it, folders.temporary)}
     for path, mount in sorted(mounts.items()):
-        libc("syscall", _MOVE_MOUNT, mount, b"", AT_FDCWD, bytes(path), _FROM_DESCRIPTOR)
+        try:
+            libc("syscall", _MOVE_MOUNT, mount, b"", AT_FDCWD, bytes(path), _FROM_DESCRIPTOR)
+        except FileNotFoundError:
+            if path in folders.private:  # sockets and other programs' mounts may go at any time
+                raise
+        if path == ROOT:  # a process keeps its old root folder until it asks for the new one
+            os.fchdir(mount)
+            os.chroot(".")
+        os.close(mount)
     return handles
+
+
+def _sockets(folders: Folders) -> set[Path]:
+    """Return the Unix sockets that need a mount of their own, because none can be reached through an overlay.
+
+    Abandoned sockets and those of the project get no mount, so that a service can replace them.
+    """
+    paths = set(folders.sockets)
+    with contextlib.suppress(OSError):
+        paths.update(real(it.name) for it in sockets.unix() if it.name.startswith("/"))
+    # The kernel does not list the sockets of other network namespaces.
+    in_run = itertools.islice(walk("/run"), MOST_READ)
+    paths.update(Path(it) for it in in_run if OF_THE_MACHINE.match(it.path))
+    return {
+        path
+        for path in paths
+        if os.access(path, os.W_OK)
+        and path.is_socket()
+        and not folders.is_writable(path)
+        and not is_within(path, folders.projects)
+    }
 
 
 class _Overlays:
     """Mounts private versions of folders at their places in the tree, each on top of its own upper layer."""
 
-    def __init__(self, folders: Folders, tree: Path) -> None:
-        self._projects, self._tree = folders.projects, tree
-        points = (it.split(b" ")[4] for it in Path("/proc/self/mountinfo").read_bytes().splitlines())
-        paths = (re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), it) for it in points)
-        self._above_mounts = {above for it in paths for above in Path(os.fsdecode(it)).parents}
+    def __init__(self, folders: Folders, tree: Path, kept_sockets: set[Path]) -> None:
+        self._projects = folders.projects
+        self._private = folders.private
+        self._handled = {*folders.private, *folders.temporary, *folders.may_write}
+        self._tree = tree
+        self._mounts = Mounts()
+        self._kept_sockets = kept_sockets | self._mounts.points
+        self._above_mounts = {above for it in self._mounts.points for above in it.parents}
         self._is_root = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
-        for folder in () if self._is_root else folders.private:
-            self._copy_foreign(folder, is_whole=folder in self._projects)
+        self._expect_attributes()
+        if not self._is_root:
+            for folder in folders.private:
+                self._copy_foreign(folder, None if folder in self._projects else MOST_SEARCHED)
 
-    def _copy_foreign(self, folder: Path, *, is_whole: bool) -> None:
+    def _expect_attributes(self) -> None:
+        """Raise OSError unless the tree can hold extended attributes. A user's tmpfs cannot before Linux 6.6.
+
+        An overlay would be mounted all the same, but then programs could not remove a folder and make it again.
+        """
+        name = "trusted.crosswind" if self._is_root else "user.crosswind"
+        try:
+            os.setxattr(self._tree.parent, name, b"1")
+        except OSError as error:
+            reason = "the temporary folder has no extended attributes; set TMPDIR to a folder on a disk"
+            raise OSError(error.errno, reason) from None
+
+    def cover_machine(self) -> dict[Path, int]:
+        """Cover the rest of the machine as far as possible, and return {path: its mount}. Call this after `cover`."""
+        if self._is_root:
+            return self._cover_file_systems()
+        # Without root, an overlay cannot copy root's folders, so it must begin at a folder that the user may write.
+        mounts = {}
+        for folder in writable_folders(self._mounts, self._handled):
+            with contextlib.suppress(OSError):
+                self._copy_foreign(folder, MOST_READ)
+                self.cover(folder)
+                mounts[folder] = _clone(below(self._tree, folder))
+        return mounts
+
+    def _cover_file_systems(self) -> dict[Path, int]:
+        """Give each local file system one overlay, and show the other mounts read-only."""
+        if ROOT not in self._mounts.local:
+            return {}
+        mounts = {}
+        # The inner ones come first, because the kernel objects to a new upper layer inside one that is in use.
+        for point in sorted(self._mounts.points | set(OF_THE_KERNEL), reverse=True):
+            if is_within(point, self._handled) or is_within(point.parent, OF_THE_KERNEL):
+                continue
+            with contextlib.suppress(OSError):
+                if point in self._mounts.local and point not in OF_THE_KERNEL and point.is_dir():
+                    upper = self._make_upper(point)
+                    self._mount(point, upper)
+                    mounts[point] = _clone(upper)
+            if point not in mounts and point != ROOT:
+                with contextlib.suppress(OSError):  # another mount hides it
+                    mounts[point] = _clone_read_only(point)
+        return mounts
+
+    def _make_upper(self, folder: Path) -> Path:
+        """Make a folder's place in the tree. Its parents get their modes too, since an outer overlay shows them."""
+        for each in (*reversed(folder.parents), folder):
+            upper = below(self._tree, each)
+            status = each.stat()
+            upper.mkdir(exist_ok=True)
+            upper.chmod(status.st_mode | 0o700)
+            if self._is_root:
+                os.chown(upper, status.st_uid, status.st_gid)
+        return upper
+
+    def _copy_foreign(self, folder: Path, max_entries: int | None) -> None:
         """Copy the files of other owners and groups, which an ordinary user's overlay cannot copy when it must."""
-        for entry in itertools.islice(walk(folder), None if is_whole else MOST_SEARCHED):
+        is_whole = max_entries is None
+        for entry in itertools.islice(walk(folder), max_entries):
             with contextlib.suppress(PermissionError, FileNotFoundError):
                 status = entry.stat(follow_symlinks=False)
                 is_needed = is_whole or (status.st_size < _MOST_COPIED_BYTES and os.access(entry, os.W_OK))
@@ -87,11 +186,7 @@ class _Overlays:
                         shutil.copy2(entry, copy, follow_symlinks=False)
 
     def cover(self, folder: Path) -> None:
-        upper, status = below(self._tree, folder), folder.stat()
-        upper.mkdir(parents=True, exist_ok=True)
-        upper.chmod(status.st_mode | 0o700)
-        if self._is_root:
-            os.chown(upper, status.st_uid, status.st_gid)
+        upper = self._make_upper(folder)
         if folder not in self._above_mounts:
             self._mount(folder, upper)
             return
@@ -101,8 +196,10 @@ class _Overlays:
             if not (entry.is_symlink() or os.access(path, os.R_OK)):
                 continue
             if entry.is_dir(follow_symlinks=False):
+                if path in self._private and not is_within(folder, self._private):
+                    continue  # it was covered before the machine's folders
                 self.cover(path)
-            elif os.path.lexists(copy):
+            elif os.path.lexists(copy) or (_is_socket(entry) and path not in self._kept_sockets):
                 continue
             elif entry.is_symlink() or (
                 entry.is_file()
@@ -135,8 +232,12 @@ class _Overlays:
                 os.close(descriptor)
 
 
+def _is_socket(entry: os.DirEntry[str]) -> bool:
+    return stat.S_ISSOCK(entry.stat(follow_symlinks=False).st_mode)
+
+
 def _clone(path: Path) -> int:
-    return libc("syscall", _OPEN_TREE, AT_FDCWD, bytes(path), _CLONE | _RECURSIVE)
+    return libc("syscall", _OPEN_TREE, AT_FDCWD, bytes(path), _CLONE | _RECURSIVE | _NO_AUTOMOUNT)
 
 
 def _show(path: Path, at: Path) -> None:
@@ -145,5 +246,12 @@ def _show(path: Path, at: Path) -> None:
 
 
 def _make_read_only(path: Path) -> None:
-    change = struct.pack("4Q", _READ_ONLY, 0, 0, 0)
-    libc("syscall", _MOUNT_SETATTR, AT_FDCWD, bytes(path), _RECURSIVE, change, len(change))
+    libc("syscall", _MOUNT_SETATTR, AT_FDCWD, bytes(path), _RECURSIVE, _MAKE_READ_ONLY, len(_MAKE_READ_ONLY))
+
+
+def _clone_read_only(path: Path) -> int:
+    mount = _clone(path)
+    libc(
+        "syscall", _MOUNT_SETATTR, mount, b"", _RECURSIVE | _EMPTY_PATH, _MAKE_READ_ONLY, len(_MAKE_READ_ONLY)
+    )
+    return mount

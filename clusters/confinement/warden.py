@@ -26,6 +26,8 @@ from crosswind.clusters.confinement import copies, enter, overlay, tracer
 from crosswind.clusters.confinement.calls import AT_SYMLINK_NOFOLLOW, CHANGES, RENAMED, WRITES, Call
 from crosswind.clusters.confinement.connections import Connections, Policy
 from crosswind.clusters.confinement.folders import Folders, entries, walk
+from crosswind.clusters.confinement.identity import as_owner_of
+from crosswind.clusters.confinement.refused_writes import WATCHED, RefusedWrites
 from crosswind.clusters.confinement.view import TREE, real_path
 from crosswind.clusters.facts import Facts
 from crosswind.clusters.machine import process_tree, scratch
@@ -41,7 +43,10 @@ class Warden:
     lacks: {"overlay", "landlock" or "seccomp": why this machine does not offer it}
     """
 
-    def __init__(self, directory: Path, folders: Folders, log: str, strangers: Sequence[int]) -> None:
+    def __init__(
+        self, directory: Path, folders: Folders, log: str, strangers: Sequence[int], write_log: str
+    ) -> None:
+        self._refused_writes = RefusedWrites(folders, Path(write_log))
         self._directory, self._folders, self._log, self._strangers = directory, folders, Path(log), strangers
         self._connections, self._noted = Connections(self._members, self._note), set[str]()
         self._poll, self._handlers = select.poll(), dict[int, Callable[[int], object]]()
@@ -134,6 +139,8 @@ class Warden:
             )
             if policy.notes_writes:
                 held |= {number: it.flags for number, it in WRITES.items()}
+            if is_copy and policy.has_view and self._handles:
+                held |= WATCHED
             self._held.update(held)
             how = {"is_copy": is_copy, "held": [] if "seccomp" in self.lacks else [*held.items()]}
             socket.send_fds(peer, [json.dumps(how).encode()], self._handles if policy.has_view else [])
@@ -169,7 +176,8 @@ class Warden:
             with contextlib.suppress(FileNotFoundError):  # the caller was interrupted or killed
                 call = Call(reports)
                 try:
-                    error = self._decision(call, policy)
+                    with as_owner_of(call.caller):
+                        error = self._decision(call, policy)
                 except OSError as problem:
                     error = problem.errno or errno.EACCES
                 except (ValueError, OverflowError):
@@ -177,6 +185,10 @@ class Warden:
                 call.answer(error)
 
     def _decision(self, call: Call, policy: Policy) -> int | None:
+        if call.number in WATCHED and "overlay" in self.lacks and self._handles:
+            self._refused_writes.inspect(call, policy.name)
+            if not (policy.notes_writes and call.number in WRITES):
+                return None
         if places := WRITES.get(call.number):
             with contextlib.suppress(OSError), (self._directory / WRITTEN).open("ab") as log:
                 for each in filter(None, (places, RENAMED.get(call.number))):
@@ -185,7 +197,10 @@ class Warden:
         if places := CHANGES.get(call.number):
             flags = 0 if places.flags is None else call.integer(places.flags)
             path = call.file(places, follows=not flags & AT_SYMLINK_NOFOLLOW)
-            return None if self._folders.is_writable(path) or not os.path.lexists(path) else errno.EACCES
+            if self._folders.is_writable(path) or not os.path.lexists(path):
+                return None
+            self._refused_writes.note(path, policy.name)
+            return errno.EACCES
         return self._connections.decide(call, policy)
 
     def _members(self) -> set[int]:
@@ -215,7 +230,17 @@ def _probe() -> list[int]:
     finally:
         os.kill(child, signal.SIGKILL)
         os.waitpid(child, 0)
-    return [enter.install_filter([])]
+    try:
+        return [enter.install_filter([])]
+    except OSError as error:
+        if error.errno != errno.EBUSY:
+            raise
+        # The kernel allows a process only one listener, and WSL installs one for all (microsoft/WSL issue 9548).
+        raise OSError(
+            errno.EBUSY,
+            "another program already decides this one's system calls; on WSL 2, set networkingMode=nat"
+            " in .wslconfig and run `wsl --shutdown`, and elsewhere run Crosswind outside that sandbox",
+        ) from None
 
 
 def _empty(directory: Path) -> None:
@@ -232,7 +257,9 @@ def main(plan: Facts) -> None:
     with scratch.temporary() as name:
         directory = Path(name).resolve()
         try:
-            warden = Warden(directory, Folders(*plan["folders"]), plan["log"], plan["strangers"])
+            warden = Warden(
+                directory, Folders(*plan["folders"]), plan["log"], plan["strangers"], plan["write_log"]
+            )
             print(json.dumps([str(directory), str(warden.root), warden.users, warden.lacks]), flush=True)
             warden.serve()
         finally:

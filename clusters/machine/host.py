@@ -120,6 +120,9 @@ def reason(logs: Sequence[bytes], code: int, *, was_filled: bool = False) -> str
     said = b"".join(log[-4096:] for log in logs)
     for number, why in _TROUBLES.items():
         if os.strerror(number).encode() in said and not (was_filled and number == errno.ENOSPC):
+            if number == errno.EROFS:  # only the program's own words tell which path it is
+                lines = [line for line in said.splitlines() if os.strerror(number).encode() in line]
+                return f"{why}: {lines[-1].decode(errors='replace').strip()[:500]}"
             return why
     return KILLED if code in SIGKILL else None
 

@@ -15,12 +15,14 @@ from pathlib import Path
 from crosswind.clusters.confinement.client import Sandbox
 from crosswind.clusters.confinement.connections import Policy, indexes
 from crosswind.clusters.confinement.folders import real
+from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import process_tree, scratch
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.clusters.machine.consent import Consent
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.file import AppFile
 from crosswind.harness.explore.appfile.outputs import keep_outputs
+from crosswind.harness.explore.appfile.write_advice import advice, read_only_paths
 from crosswind.harness.explore.judgement.side_effects import SideEffects
 from crosswind.harness.explore.state.file_places import InView
 from crosswind.harness.scripted import App
@@ -65,6 +67,8 @@ class Confinement:
         self._scratch = scratch.temporary()
         self._log, self._read = Path(self._scratch.name, "log"), dict[str, None]()
         self._log.touch()
+        self._write_log = self._log.with_name("writes")
+        self._write_log.touch()
         self._sandbox: Sandbox | None = None
         self._cluster: Path | None = None
         self._pid = os.getpid()
@@ -97,10 +101,23 @@ class Confinement:
         if not self._sandbox or self._cluster != cluster:
             self._end_sandbox()
             others = [*self._around, real("~")]
-            self._sandbox = Sandbox(self._projects, others, self._may_write, self._log, self._strangers)
+            self._sandbox = Sandbox(
+                self._projects,
+                others,
+                self._may_write,
+                self._log,
+                self._strangers,
+                sockets=self._sockets(),
+                write_log=self._write_log,
+            )
             self._cluster = cluster
             self._warn(self._sandbox.unprotected(), connects="seccomp" in self._sandbox.lacks)
         return self._sandbox
+
+    def _sockets(self) -> list[Path]:
+        """Return the Unix sockets that some program may call. Their servers may be in containers."""
+        servers = [*self._file.may_reach, *(server for _, server in self._links), *_ENGINES]
+        return [self._path(it) for it in servers if "/" in it]
 
     def _warn(self, phrases: list[str], *, connects: bool) -> None:
         """Say what is unprotected. Raises PlanError if programs could then reach a server that looks like a store."""
@@ -113,6 +130,8 @@ class Confinement:
             self._log.with_name("warned").touch(exist_ok=False)
             for phrase in phrases:
                 print(f"Not confined: {phrase}", flush=True)
+            for sentence in self._sandbox.limits() if self._sandbox else ():
+                print(sentence, flush=True)
 
     def _stores_at_risk(self) -> Iterator[str]:
         allowed = [*self._file.may_reach, *(server for _, server in self._links)]
@@ -220,6 +239,29 @@ class Confinement:
         )
         # These have succeeded all the same, or else there is no verdict.
         return sentence, Effect.INCOMPLETE if program.startswith((PREPARE, SETUP, _START)) else Effect.UNKNOWN
+
+    @contextlib.contextmanager
+    def advising(self) -> Iterator[None]:
+        """Name the writes that confinement has prevented: in the error that ends the block, or else after it."""
+        try:
+            yield
+        except (ClusterError, PlanError) as error:
+            if sentence := self._write_advice(str(error)):
+                error.args = (f"{error}\n{sentence}",)
+            raise
+        if sentence := self._write_advice(""):
+            print(sentence, flush=True)
+
+    def _write_advice(self, output: str) -> str | None:
+        """Return advice on the writes that the warden has noted, or else on those that a program's output names."""
+        refused = [json.loads(line) for line in self._write_log.read_text().split("\n")[:-1]]
+        if refused:
+            program = refused[0][0]
+            paths = [Path(path) for _, path in refused]
+        else:
+            program = "a program"
+            paths = [] if self._file.compose else read_only_paths(output)
+        return advice(program, paths, self._file.may_write) if paths else None
 
     def _end_sandbox(self) -> None:
         sandbox, self._sandbox = self._sandbox, None

@@ -60,6 +60,7 @@ def explore_file(
             file = compose.with_roles(file)
         confinement = Confinement(file, outside, is_recorded=bool(recorded))
         stack.callback(confinement.close)
+        stack.enter_context(confinement.advising())
         commands = shell.Shell(file, confinement if sys.platform == "linux" else None)
         rules = replace(file.rules, prepare=commands.prepare)
         cases: Sequence[Case] | Callable[[App, Stores, Account], Sequence[Case]]

@@ -1,0 +1,37 @@
+"""Lets root inspect a program that has become another user, such as a worker of nginx, without CAP_SYS_PTRACE.
+
+Docker withholds that capability. The kernel then compares the reader's ids for files with the program's (man 2 ptrace).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from crosswind.clusters.confinement.enter import libc
+from crosswind.clusters.machine import namespaces
+
+# From <linux/prctl.h> and <linux/securebits.h>.
+_GET_SECUREBITS, _SET_SECUREBITS, _NO_SETUID_FIXUP = 27, 28, 4
+
+
+@contextlib.contextmanager
+def as_owner_of(process: str) -> Iterator[None]:
+    """Access files as the owner of a directory in /proc, if that is needed and possible. Raises OSError."""
+    if os.geteuid() != 0 or namespaces.has("sys_ptrace"):
+        yield
+        return
+    owner = Path(process).stat()
+    with contextlib.ExitStack() as stack:
+        if owner.st_uid != 0:
+            with contextlib.suppress(OSError):
+                bits = libc("prctl", _GET_SECUREBITS, 0, 0, 0, 0)
+                libc(
+                    "prctl", _SET_SECUREBITS, bits | _NO_SETUID_FIXUP, 0, 0, 0
+                )  # keeps root's access to files
+                stack.callback(libc, "prctl", _SET_SECUREBITS, bits, 0, 0, 0)
+                stack.callback(libc, "setfsgid", libc("setfsgid", owner.st_gid))
+                stack.callback(libc, "setfsuid", libc("setfsuid", owner.st_uid))
+        yield
