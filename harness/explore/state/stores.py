@@ -250,10 +250,9 @@ class Stores:
             return postgres.databases(store, prefix, self._remarks)
         if store.kind == "mysql":
             return [mysql.Server(store, prefix, self._remarks)]
-        if store.kind == "redis":
-            return [redis.Keys(store, self._remarks)]
-        if store.kind == "s3":
-            return [s3.Objects(store, self._remarks)]
+        if store.kind in ("redis", "s3"):
+            tracker = redis.Keys if store.kind == "redis" else s3.Objects
+            return [tracker(store, self._remarks)]
         if store.kind == "mongodb":
             is_alone = sum(it.kind in ("postgres", "mysql", "mongodb") for it in self._stores) == 1
             return [mongodb.Documents(store, "" if is_alone else f"{store.name}.", self._remarks)]
