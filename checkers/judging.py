@@ -45,7 +45,7 @@ from crosswind.checkers.prepare.beginnings import (
     may_suggest,
     suggested,
 )
-from crosswind.checkers.prepare.lookalikes import lookalikes
+from crosswind.checkers.prepare.lookalikes import lookalike_keys, lookalikes
 from crosswind.checkers.prepare.nil_reads import (
     after_writes,
     has_absences,
@@ -225,6 +225,7 @@ def _judged(judged: Judge, history: History, request: Request) -> Verdict:
             verdict = _instead(verdict, Validity.UNKNOWN, untold + explains)
     elif verdict.valid is Validity.NO:
         warnings += lookalikes(complete)
+        warnings += lookalike_keys(complete, verdict.anomalies)
         warnings += _other_readings(judged, complete, request, verdict)
     elif verdict.valid is Validity.YES and not any(
         judged.observes(complete, call) for call in complete.calls()
