@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import tomllib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -12,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from crosswind.reports.exploration.finding import Finding, Part
+from crosswind.reports.toml_file import parse_toml
 
 USUAL_FILE = "crosswind-baseline.toml"
 _HEAD = """\
@@ -40,7 +40,9 @@ class Baseline:
     def read(path: Path) -> Baseline:
         """Read a file. One that does not exist is empty. Raises OSError and ValueError."""
         baseline = Baseline(str(path))
-        for name, table in tomllib.loads(path.read_text("utf-8-sig") if path.exists() else "").items():
+        if not path.exists():
+            return baseline
+        for name, table in parse_toml(path.read_bytes()).items():
             if not isinstance(table, dict) or ":" not in name or table.keys() - {"what", "reason", "only"}:
                 raise ValueError(
                     f'{name!r}: expected an entry such as ["charges:doubled"] with what, reason and only'
@@ -48,7 +50,7 @@ class Baseline:
             try:
                 baseline.entries[name] = msgspec.convert(table, Accepted)
             except msgspec.ValidationError as error:
-                raise ValueError(f"{name!r}: {error}") from None
+                raise ValueError(f"{name!r}: {error}; correct this entry") from None
         return baseline
 
     def accepts(self, part: Part) -> bool:

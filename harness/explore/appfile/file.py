@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import codecs
 import re
-import tomllib
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -16,6 +14,7 @@ from crosswind.clusters.user.layout import RESERVED
 from crosswind.harness.errors import PlanError
 from crosswind.harness.explore.appfile.dump_files import database_of
 from crosswind.harness.explore.judgement.actions import Rules
+from crosswind.reports.toml_file import parse_toml
 
 STORES = ("postgres", "mysql", "redis", "mongodb", "s3", "rabbitmq", "smtp", "stub")
 MOST_BYTES = 1_000_000
@@ -215,22 +214,11 @@ def _table(path: Path) -> dict[str, Any]:
             data = file.read(MOST_BYTES + 1)
         if len(data) > MOST_BYTES:
             raise PlanError(f"expected a TOML file of at most {MOST_BYTES:,} bytes")
-        is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        text = re.sub(r"\r\n?", "\n", data.decode("utf-16" if is_wide else "utf-8-sig"))
-        return tomllib.loads(text)
+        return parse_toml(data)
     except OSError as error:
         raise PlanError(f"{error.strerror}; `crosswind new app.toml` writes an example") from None
-    except UnicodeError:
-        raise PlanError("the file is not UTF-8 text; save it as UTF-8") from None
-    except RecursionError:
-        raise PlanError("the file's values are nested too deeply; expected keys such as roles.db") from None
-    except tomllib.TOMLDecodeError as error:
-        is_twice = re.search("overwrite|twice|redefine|mutate", str(error))
-        remedy = "write key = \"text\" with plain quotes, or '''text''' if it has quotes or backslashes"
-        line = re.search(r"line (\d+)", str(error))
-        for odd in re.findall("[\xa0\u200b‘’“”]", text.split("\n")[int(line[1]) - 1] if line else "")[:1]:
-            remedy = f"that line has the character U+{ord(odd):04X}; type a plain space or quote in its place"
-        raise PlanError(f"{error}; {'give each key once' if is_twice else remedy}") from None
+    except ValueError as error:
+        raise PlanError(str(error)) from None
 
 
 def _app_file(path: Path, table: dict[str, Any]) -> AppFile:

@@ -48,7 +48,7 @@ def close_baseline(result: Judgement, rules: Rules) -> None:
 def _read(path: Path) -> Baseline:
     try:
         return Baseline.read(path)
-    except (OSError, ValueError, RecursionError) as error:
-        raise PlanError(
-            f"{path}: cannot read the baseline: {error}; correct it, or name another file"
-        ) from None
+    except OSError as error:
+        raise PlanError(f"{path}: cannot read the baseline: {error.strerror}; name another file") from None
+    except ValueError as error:
+        raise PlanError(f"{path}: cannot read the baseline: {error}") from None
