@@ -3,6 +3,7 @@
 import gc
 import os
 import signal
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
 
@@ -31,6 +32,14 @@ os.environ.setdefault("CROSSWIND_LATE_WATCH_S", "0")
 def ctrl_c_is_heard() -> None:
     """Whom a shell starts in the background ignores SIGINT, and so do its children; some tests send it."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+
+@pytest.fixture(autouse=True)
+def sampled_last_round() -> Iterator[None]:
+    """Sample the last round of a search, which could add a minute to each test. test_whole_round.py runs it all."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("crosswind.harness.explore.search.stopping.WHOLE_ROUND_S", 0.0)
+        yield
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -1,4 +1,4 @@
-"""The last round: a sample of the trials that are assumed to repeat others.
+"""The last round: the trials that are assumed to repeat others, or a sample of them if they take long.
 
 A trial that ends as assumed is only counted, so the listed trials of a search do not depend on its speed. One that ends
 otherwise refutes its kind of assumption. The other trials of that kind are then tried too, or else they are a gap.
@@ -7,7 +7,7 @@ otherwise refutes its kind of assumption. The other trials of that kind are then
 from __future__ import annotations
 
 import heapq
-from collections import defaultdict
+from collections import Counter, defaultdict
 from random import Random
 
 from crosswind.harness.explore.running.attempt import Plan
@@ -44,6 +44,7 @@ class LastRound:
         self._result.account.leave_out(ASSUMED, plan.name, plan.assumption, Effect.NONE)
         if self._options.assumed != "none":
             heapq.heappush(self._waiting[plan.assumption], (rank, self._draws.random(), plan))
+            self._budget.waiting[plan.assumption] += 1
 
     def due(self) -> int | None:
         ranks = [heap[0][0] for heap in self._waiting.values()]
@@ -52,11 +53,12 @@ class LastRound:
     def take(self) -> Plan | None:
         """Return the next trial, or None if the time for the rest is used up."""
         budget, waiting = self._budget, self._waiting
+        budget.end_trial()
         if not (kinds := [it for it in waiting if budget.allows(it) or self._options.assumed == "all"]):
             waiting.clear()
             return None
         kind = min(kinds, key=lambda it: (waiting[it][0][0] > 0, budget.taken[it], waiting[it][0][1]))
-        budget.taken[kind] += 1
+        budget.begin_trial(kind)
         *_, plan = heapq.heappop(waiting[kind])
         if not waiting[kind]:
             del waiting[kind]
@@ -90,6 +92,8 @@ class LastRound:
 
     def close(self) -> None:
         """Make a gap of each untried trial whose assumption is refuted."""
+        # A source may end early. Its trials must not make the round look longer to the other sources.
+        self._budget.waiting -= Counter({kind: len(heap) for kind, heap in self._waiting.items()})
         for name, kind in self._open.items():
             if proof := self._budget.refuted.get(kind):
                 reason = f'it was assumed to repeat another trial, but {proof} did not; pass assumed="all"'

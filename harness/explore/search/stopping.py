@@ -7,7 +7,7 @@ import math
 import signal
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 
 from crosswind.reports.account import NOT_REACHED
@@ -16,6 +16,8 @@ from crosswind.reports.exploration.result import AT_FAILURE, BLIND_SPOTS, Explor
 AT_CTRL_C = "the search was interrupted"
 # The time for the last round, as a share of the time before it; and the least time for a refuted assumption.
 _SAMPLE_SHARE, _REFUTED_S = 0.2, 30.0
+# A last round that takes less than this is run in full. A sample would save little time, and may miss a bug.
+WHOLE_ROUND_S = 60.0
 
 
 class Stopped(KeyboardInterrupt):
@@ -26,18 +28,55 @@ class SampleBudget:
     """The time for the last round (assumed.py). Each kind of assumption gets one trial, however short that time is.
 
     taken: the number of trials of each kind. refuted: {a kind: the trial that has shown it to be wrong}
+    waiting: the number of trials of each kind that have not begun, in all sources
+    until_s: when the search reaches its time limit
     """
 
-    def __init__(self) -> None:
+    def __init__(self, until_s: float = math.inf) -> None:
         self.taken, self.refuted = Counter[str](), dict[str, str]()
+        self.waiting = Counter[str]()
         self._began_s, self._rest_s = time.monotonic(), 0.0
+        self._until_s = until_s
+        # How long the trials of each kind took. A trial lasts until the next one is asked for.
+        self._durations_s: dict[str, list[float]] = defaultdict(list)
+        self._running: tuple[str, float] | None = None
+
+    def begin_trial(self, kind: str) -> None:
+        self.taken[kind] += 1
+        self.waiting[kind] -= 1
+        self._running = (kind, time.monotonic())
+
+    def end_trial(self) -> None:
+        """Record the duration of the trial that began last, unless that is already done."""
+        if self._running:
+            kind, began_s = self._running
+            self._durations_s[kind].append(time.monotonic() - began_s)
+            self._running = None
 
     def allows(self, kind: str) -> bool:
         """Tell whether another trial of this kind may begin. The round begins with the first call."""
         elapsed_s = time.monotonic() - self._began_s
         rest_s = self._rest_s = self._rest_s or elapsed_s
         budget_s = max(rest_s, _REFUTED_S) if kind in self.refuted else _SAMPLE_SHARE * rest_s
-        return not self.taken[kind] or elapsed_s < rest_s + budget_s
+        return not self.taken[kind] or elapsed_s < rest_s + budget_s or self._can_run_all()
+
+    def _can_run_all(self) -> bool:
+        """Tell whether the whole round may still end within WHOLE_ROUND_S, and before the time limit.
+
+        The estimate is hopeful, so that one slow trial does not end a short round. Each trial corrects it.
+        """
+        remaining_s = 0.0
+        slowest_s = 0.0
+        for kind, durations_s in self._durations_s.items():
+            if len(durations_s) > 1:
+                remaining_s += self.waiting[kind] * min(durations_s)
+            if self.waiting[kind]:
+                slowest_s = max(slowest_s, *durations_s)
+
+        now_s = time.monotonic()
+        spent_s = now_s - self._began_s - self._rest_s
+        is_short = spent_s + remaining_s < WHOLE_ROUND_S
+        return is_short and now_s + max(remaining_s, slowest_s) < self._until_s
 
 
 class Limits:
@@ -47,9 +86,10 @@ class Limits:
     """
 
     def __init__(self, fail_fast: bool, time_limit_s: float | None, grace_s: float = 0.0) -> None:
-        self.grace_s, self.last_round = grace_s, SampleBudget()
+        self.grace_s = grace_s
         self._fail_fast, self._time_limit_s = fail_fast, time_limit_s
         self._until_s = time.monotonic() + (time_limit_s or math.inf)
+        self.last_round = SampleBudget(self._until_s)
 
     def check(self, result: Exploration) -> None:
         """Raise Stopped if no more work may begin."""
