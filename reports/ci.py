@@ -5,7 +5,7 @@ from __future__ import annotations
 import html
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Literal
@@ -17,6 +17,11 @@ from crosswind.reports.words import visible
 
 # GitHub drops a step summary of more than 1 MiB.
 _MOST_SUMMARY_BYTES = 900_000
+# GitHub's runner keeps this many annotations of each level in a step, and this many characters of each.
+# See _maxCountPerIssueType and _maxIssueMessageLength in ExecutionContext.cs of actions/runner.
+_MOST_ANNOTATIONS = 10
+_MOST_ANNOTATION_CHARACTERS = 4096
+_SEE_SUMMARY = "The step summary has the details."
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +30,7 @@ class Listed:
 
     cause:  the name of the first finding with the same cause, whose `text` covers all of them
     places: the lines to change, the likeliest first
+    differences: a line for each difference in the stores, in any of its trials
     """
 
     name: str
@@ -36,6 +42,7 @@ class Listed:
     remedy: str = ""
     places: Sequence[Frame] = ()
     statements: Sequence[Statement] = ()
+    differences: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,20 +99,48 @@ def as_junit(result: SearchResult) -> bytes:
 
 
 def as_annotations(result: SearchResult, workspace: Path) -> Iterator[str]:
-    """Yield a workflow command for each cause. It names a line only if that is in the repository at `workspace`."""
-    for it in result.causes:
-        properties = {"title": it.name}
-        for place in reversed(it.places):
-            if place.is_own and (path := Path(place.file).resolve()).is_relative_to(workspace):
-                properties = {
-                    "file": str(path.relative_to(workspace)),
-                    "line": str(place.line),
-                    "title": it.name,
-                }
-        listed = ",".join(f"{name}={_escaped(visible(text), '[%:,]')}" for name, text in properties.items())
-        yield f"::{'error' if it.status == 'new' else 'warning'} {listed}::{_escaped(_joined(it.text))}"
+    """Yield a workflow command for each cause. If GitHub would drop some, the last one lists these causes."""
+    for status, level in (("new", "error"), ("review", "warning")):
+        causes = [it for it in result.causes if it.status == status]
+        room = len(causes) if len(causes) <= _MOST_ANNOTATIONS else _MOST_ANNOTATIONS - 1
+        for cause in causes[:room]:
+            lines = cause.text
+            if len(_joined(lines)) > _MOST_ANNOTATION_CHARACTERS:
+                lines = [_SEE_SUMMARY, *_outline(result, [cause])]
+            yield _annotation(level, _location(cause, workspace) | {"title": cause.name}, lines)
+        if rest := causes[room:]:
+            title = f"{len(rest)} more causes"
+            yield _annotation(level, {"title": title}, [_SEE_SUMMARY, *_outline(result, rest)])
     if result.validity in (Validity.UNKNOWN, Validity.VACUOUS):
         yield f"::error title=Crosswind::{_escaped(visible(result.headline))}"
+
+
+def _annotation(level: str, properties: dict[str, str], lines: Sequence[str]) -> str:
+    listed = ",".join(f"{name}={_escaped(visible(text), '[%:,]')}" for name, text in properties.items())
+    return f"::{level} {listed}::{_escaped(_joined(lines))}"
+
+
+def _location(finding: Listed, workspace: Path) -> dict[str, str]:
+    """Return the file and the line of the likeliest place that is in the repository at `workspace`, if any is."""
+    for place in finding.places:
+        path = Path(place.file).resolve()
+        if place.is_own and path.is_relative_to(workspace):
+            return {"file": str(path.relative_to(workspace)), "line": str(place.line)}
+    return {}
+
+
+def _outline(result: SearchResult, causes: Sequence[Listed]) -> list[str]:
+    """Return the names and the differences of all findings that have one of these causes."""
+    wanted = {(cause.name, cause.status) for cause in causes}
+    return _names_and_differences(it for it in result.findings if (it.cause, it.status) in wanted)
+
+
+def _names_and_differences(findings: Iterable[Listed]) -> list[str]:
+    lines = []
+    for finding in findings:
+        lines.append(finding.name)
+        lines += [f"  {difference}" for difference in finding.differences]
+    return lines
 
 
 def step_summary(result: SearchResult) -> str:
@@ -118,7 +153,8 @@ def step_summary(result: SearchResult) -> str:
     for it in result.causes:
         title = it.name if it.status == "new" else f"To review: {it.name}"
         blocks.append(block("h3", title) + block("pre", *it.text))
-    lists = {"Known": [it.name for it in result.findings if it.status == "known"], "Not covered": result.gaps}
+    known = _names_and_differences(it for it in result.findings if it.status == "known")
+    lists = {"Known": known, "Not covered": result.gaps}
     blocks += [block("h3", title) + block("pre", *lines) for title, lines in lists.items() if lines]
     size = 0
     kept = [it for it in blocks if (size := size + len(it.encode())) < _MOST_SUMMARY_BYTES]

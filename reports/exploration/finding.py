@@ -42,6 +42,7 @@ class Part:
     """One kind of difference in one table. This is what an entry of a baseline accepts.
 
     name: the name of its finding. kind: such as "charges:doubled". columns: those that differ, or the route of a call
+    trial, command: the first trial that has shown it, and the shell command that repeats this trial
     """
 
     name: str
@@ -50,6 +51,8 @@ class Part:
     columns: tuple[str, ...] = ()
     guess: Guess | None = None
     rows: tuple[Row, ...] = ()
+    trial: str = field(default="", compare=False)
+    command: str = field(default="", compare=False)
 
     @property
     def entry(self) -> str:
@@ -98,6 +101,16 @@ class Finding:
         """Return why all its differences may be harmless, or "" if one of them has no such guess."""
         texts = [it.guess.text if it.guess else "" for it in self.parts]
         return "; ".join(dict.fromkeys(texts)) if all(texts) else ""
+
+    @property
+    def parts_of_other_trials(self) -> list[Part]:
+        """Return the differences that the first trial does not show. The sentence and the rows omit them."""
+        return [part for part in self.parts if part.trial in self.trials[1:] and part.trial != self.trials[0]]
+
+    @property
+    def differences(self) -> list[str]:
+        """Return a line for each difference in all trials, with the name that it has in a baseline."""
+        return list(dict.fromkeys(f"{part.entry}: {part.sentence}" for part in self.parts))
 
     @property
     def is_general(self) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from crosswind.checkers.words import count
 from crosswind.reports.exploration.excerpt import RETRY, cause_of, excerpt_of, statements_of
-from crosswind.reports.exploration.finding import Finding
+from crosswind.reports.exploration.finding import Finding, Part, Row
 from crosswind.reports.exploration.result import Trial
 from crosswind.reports.words import shorten, without_middle
 
@@ -45,22 +45,49 @@ def finding_lines(group: Sequence[Finding], trial_of: Callable[[Finding], Trial]
     """Format findings with one cause: the first with its statements, rows and command, and the others briefly."""
     finding, *others = group
     lines = [*statement_lines(trial_of(finding)), ""]
-    for row in finding.rows[:_MOST_ROWS]:
-        lines += [
-            row.said,
-            f"  found     {shorten(row.found, 300)}",
-            f"  expected  {shorten(row.expected, 300)}",
-        ]
-    if finding.rows[_MOST_ROWS:]:
-        lines.append(f"and {len(finding.rows) - _MOST_ROWS} more")
+    rows = _rows_to_show(finding)
+    for row in rows:
+        lines += [row.said, *_value_lines(row)]
+    if len(rows) < len(finding.rows):
+        lines.append("(the report has more rows with these differences)")
     lines += [finding.hint] if finding.hint else []
     lines += [f"May be harmless: {finding.guess}"] if finding.guess else []
+    if finding.parts_of_other_trials:
+        lines.append("Other trials also show:")
+    for part in finding.parts_of_other_trials:
+        lines += [f"  {line}" for line in part_lines(part)]
+        lines.append(f"    repeat    {part.command}")
+    # The sentence of a row names at most three columns.
+    if len(finding.parts) > 1 or len(finding.parts[0].columns) > 3:
+        lines += ["All differences:", *(f"  {difference}" for difference in finding.differences)]
     lines += ["With the same cause:"] if others else []
-    lines += [f"  {it.sentence}   {cause_of(trial_of(it))[1][0].place or ''}" for it in others]
+    for other in others:
+        lines.append(f"  {other.sentence}   {cause_of(trial_of(other))[1][0].place or ''}")
+        lines += [f"    {difference}" for difference in other.differences]
     if more := sum(len(it.trials) for it in group) - 1:
         lines.append(f"Also in {count(more, 'other trial')}.")
     lines += [*(f"Name:   {it.name}" for it in group), f"Repeat: {finding.command}"]
     return [f"{finding.rule}: {finding.sentence}", *(f"    {it}".rstrip() for it in lines)]
+
+
+def part_lines(part: Part) -> list[str]:
+    """Format one difference with its first row, and the trial that has shown it."""
+    values = _value_lines(part.rows[0]) if part.rows else []
+    return [part.sentence, *values, f"  trial     {part.trial}"]
+
+
+def _value_lines(row: Row) -> list[str]:
+    return [f"  found     {shorten(row.found, 300)}", f"  expected  {shorten(row.expected, 300)}"]
+
+
+def _rows_to_show(finding: Finding) -> list[Row]:
+    """Return the first few rows, and each later one that shows another difference."""
+    first_of_parts = {part.rows[0] for part in finding.parts if part.rows}
+    shown = finding.rows[:_MOST_ROWS]
+    for row in finding.rows[_MOST_ROWS:]:
+        if row in first_of_parts or all(row.said != earlier.said for earlier in shown):
+            shown.append(row)
+    return shown
 
 
 def statement_lines(trial: Trial) -> list[str]:

@@ -40,5 +40,14 @@ def _listed(result: Judgement) -> Iterator[Listed]:
                 places = [*dict.fromkeys(each.place for each in (*blamed, *excerpt) if each.place)]
                 text = finding_lines([it, *others] if it is first else [it], result.first_trial)
                 yield Listed(
-                    it.name, status, it.sentence, first.name, text, it.command, remedy, places, excerpt
+                    it.name,
+                    status,
+                    it.sentence,
+                    first.name,
+                    text,
+                    it.command,
+                    remedy,
+                    places,
+                    excerpt,
+                    it.differences,
                 )

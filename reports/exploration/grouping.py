@@ -12,6 +12,10 @@ from crosswind.reports.exploration.result import Exploration, Trial
 _VARYING = re.compile(
     r"k\d{4}[0-9a-f]{8}|0x[0-9a-f]+|[0-9a-f]{8}[0-9a-f-]*|\d+(\.\d+)+(:\d+)?|\d{5,}|\d+ (ms|tries|attempts|times)\b"
 )
+# The part of this that is certainly no amount and no count.
+_INCIDENTAL = re.compile(
+    r"k\d{4}[0-9a-f]{8}|0x[0-9a-f]+|(?=\d*[a-f-])[0-9a-f]{8}[0-9a-f-]*|\d+(\.\d+){3}(:\d+)?|\d+ ms\b"
+)
 
 
 def grouped_failures(result: Exploration) -> list[list[Trial]]:
@@ -23,6 +27,11 @@ def grouped_failures(result: Exploration) -> list[list[Trial]]:
         symptom = trial.outcome, _symptom(trial)
         groups[trial.order, exchange, symptom].append(trial)
     return [*groups.values()]
+
+
+def has_other_error(trial: Trial, first: Trial) -> bool:
+    """Tell whether a trial's error says something else than that of the first in its group, such as another amount."""
+    return _INCIDENTAL.sub("*", trial.error) != _INCIDENTAL.sub("*", first.error)
 
 
 def symptoms_of(trial: Trial) -> set[object]:

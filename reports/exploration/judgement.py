@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field, replace
 
 from crosswind.checkers.verdict import Validity
@@ -15,7 +15,7 @@ from crosswind.reports.exploration import text
 from crosswind.reports.exploration.baseline import USUAL_FILE, Baseline
 from crosswind.reports.exploration.coverage import extent, last_round
 from crosswind.reports.exploration.finding import Finding
-from crosswind.reports.exploration.finding_text import entry_lines
+from crosswind.reports.exploration.finding_text import entry_lines, part_lines
 from crosswind.reports.exploration.order import AT_ONCE, QUEUED, SLOW, SLOW_PUSH, STARTS, TO_ITS_END
 from crosswind.reports.exploration.result import (
     ASSUMED,
@@ -90,7 +90,7 @@ class Judgement(Exploration):
     unmet: list[str] = field(default_factory=list)
 
     def __repr__(self) -> str:
-        return "\n".join([headline(self), *(f"{it.name}: {it.sentence}" for it in self.new_findings)])
+        return "\n".join([headline(self), *_brief_lines(self.new_findings)])
 
     def add(self, trial: Trial, command: str, known: Collection[str]) -> Finding | None:
         """Add a trial. Return its finding if the trial shows a new defect, and None otherwise."""
@@ -105,11 +105,11 @@ class Judgement(Exploration):
         if found.gap:
             self.account.leave_out(BLIND_SPOTS, name, found.gap, Effect.UNKNOWN)
             return None
-        pieces = (
-            [replace(found, parts=[it], rows=[*it.rows]) for it in found.parts]
-            if found.is_general
-            else [found]
-        )
+        parts = [replace(part, trial=name, command=command) for part in found.parts]
+        if found.is_general:
+            pieces = [replace(found, parts=[part], rows=list(part.rows)) for part in parts]
+        else:
+            pieces = [replace(found, parts=parts)]
         new = [self._merge(replace(it, trials=[name], command=command), known) for it in pieces]
         return min(filter(None, new), key=lambda it: it.is_known, default=None)
 
@@ -331,10 +331,10 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     found = [*result.findings, *result.to_review]
     sections = {
         "Not in the baseline": sorted({entry for it in result.new_findings for entry in result.lacking(it)}),
-        "Known": [f"{it.name}: {it.sentence}" for it in found if it.is_known],
-        "Added to the baseline": result.added,
+        "Known": _brief_lines(it for it in found if it.is_known),
+        "Added to the baseline": _added_lines(result),
         "In the baseline, but not met by this search; delete what is mended": result.unmet,
-        "Not confirmed": [f"{it.case}: {text.line(it)}" for it in result.having(Outcome.FLAKY)],
+        "Not confirmed": _unconfirmed_lines(result),
         "Not judged": [case_line(it) for it in result.cases if it.problem],
         "Notes": [*result.warnings, *result.notes, *merged(result), *last_round(result)],
         "Masked, since they vary without faults": [", ".join(result.masks)] if result.masks else [],
@@ -353,6 +353,36 @@ def summary(result: Judgement, *, names_flags: bool = False) -> str:
     names = {name for it in found for part in it.parts for name in (part.name, part.entry)}
     names |= {*result.unmet, *(f"{it.name}:" for it in result.cases)}
     return "\n".join(_visible_with(names, it) for it in lines)
+
+
+def _brief_lines(findings: Iterable[Finding]) -> list[str]:
+    """Format each finding as its name and its sentence, with a line for each of its differences."""
+    lines = []
+    for finding in findings:
+        lines.append(f"{finding.name}: {finding.sentence}")
+        lines += [f"  {difference}" for difference in finding.differences]
+    return lines
+
+
+def _added_lines(result: Judgement) -> list[str]:
+    """Format each new entry of the baseline with a row that it accepts, so that nothing is accepted unseen."""
+    parts = [part for finding in (*result.findings, *result.to_review) for part in finding.parts]
+    lines = []
+    for entry in result.added:
+        lines.append(entry)
+        for part in parts:
+            if part.entry == entry:
+                lines += [f"  {line}" for line in part_lines(part)]
+    return lines
+
+
+def _unconfirmed_lines(result: Judgement) -> list[str]:
+    lines = []
+    for trial in result.having(Outcome.FLAKY):
+        lines.append(f"{trial.case}: {text.line(trial)}")
+        if trial.finding:
+            lines += [f"  {difference}" for difference in trial.finding.differences]
+    return lines
 
 
 def _visible_with(names: Collection[str], line: str) -> str:

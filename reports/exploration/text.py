@@ -9,7 +9,7 @@ import textwrap
 from crosswind.checkers.verdict import Validity
 from crosswind.reports.exploration import coverage, race_text
 from crosswind.reports.exploration.finding_text import statement_lines
-from crosswind.reports.exploration.grouping import grouped_failures
+from crosswind.reports.exploration.grouping import grouped_failures, has_other_error
 from crosswind.reports.exploration.order import AT_ONCE, REPLAYS, SLOW
 from crosswind.reports.exploration.result import (
     AT_TIMERS,
@@ -86,7 +86,8 @@ def notes(trial: Trial) -> list[str]:
 def lines_of(group: list[Trial]) -> list[str]:
     """Return the lines for a group of similar failures.
 
-    The first failure gets a full row and the source line that raised its error. Each other failure gets a short row.
+    The first failure gets a full row and the source line that raised its error. Each other failure gets a short row,
+    with its error if that differs.
     """
     first = group[0]
     return [
@@ -96,6 +97,7 @@ def lines_of(group: list[Trial]) -> list[str]:
         ),  # a race's stands with its steps
         *(
             f"  also  {it.point.fault:12} {it.point.exchange}{' (unconfirmed)' if it.is_repeat else ''}"
+            + (f"  [{it.error}]" if has_other_error(it, first) else "")
             for it in group[1:]
             if it.point
         ),

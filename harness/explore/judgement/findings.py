@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable
-from itertools import islice, product
+from itertools import product
 
 from crosswind.harness.explore.judgement.actions import Case
 from crosswind.harness.explore.judgement.comparison import Match, call_of
@@ -17,7 +17,15 @@ _MOST_ROWS = 20
 
 
 def rows_of(found: Iterable[Difference]) -> list[Row]:
-    return [Row(str(it), *it.rows()) for it in islice(found, _MOST_ROWS)]
+    """Return the rows of the first differences, and of each later one that is of another kind or table."""
+    rows: list[Row] = []
+    sentences = set()
+    for difference in found:
+        sentence = str(difference)
+        if len(rows) < _MOST_ROWS or sentence not in sentences:
+            rows.append(Row(sentence, *difference.rows()))
+        sentences.add(sentence)
+    return rows
 
 
 def leading(match: Match, labels: Iterable[str]) -> list[Difference]:

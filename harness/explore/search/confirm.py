@@ -17,7 +17,7 @@ from dataclasses import replace
 
 from crosswind.harness.explore.running.attempt import Attempt
 from crosswind.harness.explore.running.runner import FailsWithoutFault
-from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome
+from crosswind.reports.exploration.result import BLIND_SPOTS, Exploration, Outcome, Trial
 
 _TRIES = 3
 _NO_CULPRIT = "this regular exchange stopped on a cluster, but after no fault alone"
@@ -43,6 +43,7 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     if again.trial.outcome is Outcome.FAIL and not (one and other and other.guess and not one.guess):
         if trial.point and not (again.trial.hit or trial.order):
             raise FailsWithoutFault(replace(again.trial, point=None))
+        _note_first_failure(trial, again.trial)
         return again
     if first.doubt:
         note = f"failed once {first.doubt}, but not when it was repeated: {trial.error}"
@@ -59,3 +60,16 @@ def confirm(first: Attempt, repeat: Callable[[], Attempt], fresh: str, result: E
     if first.was_hit:
         trial.notes.append("earlier faults may have left damage that adds up or shows late")
     return first
+
+
+def _note_first_failure(first: Trial, repetition: Trial) -> None:
+    """Note what only the first attempt has shown, because the report has the repetition in its place."""
+    if first.finding and repetition.finding:
+        repeated_entries = {part.entry for part in repetition.finding.parts}
+        for part in first.finding.parts:
+            if part.entry not in repeated_entries and not part.guess:
+                repetition.excused.append(
+                    f"in one attempt at {first.name}, but not in its repetition, {part.sentence}"
+                )
+    elif first.where != repetition.where:
+        repetition.notes.append(f"the first attempt failed in another way: {first.error}")
