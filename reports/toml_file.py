@@ -65,6 +65,9 @@ def _remedy(text: str, message: str) -> str:
         line = text.rstrip("\n").rpartition("\n")[2]
         column = len(line)
 
+    if line.startswith("```"):
+        return "delete the lines with ```, which belong to Markdown"
+
     # A text may rightly have such characters, so the nearest one is the likeliest cause.
     for index in sorted(range(len(line)), key=lambda index: abs(index - column)):
         character = line[index]

@@ -32,6 +32,7 @@ def test_another_encoding_gives_the_same_result(read, text, encoding, newline, t
         ("what = „x“\n", r"line 3.*U\+201E.*type a plain quote"),
         ('what = "x”', r"U\+201D.*type a plain quote"),
         ('\ufeffwhat = "x"\n', r"line 3.*U\+FEFF.*invisible"),
+        ("```\n", "line 3.*Markdown"),
         ('what = "x"\nwhat = "y"\n', "line 4.*give each key once"),
     ],
 )
