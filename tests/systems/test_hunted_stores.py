@@ -41,15 +41,13 @@ FLAGS = {
     for scene, _, broken, _ in BROKEN
 }
 FLAGS |= {leaderless.StampsByWallClock: [], leaderless.LosesOneSlot: [], leaderless.EvictsWhenIdle: []}
+# Its peers soon fill the wiped node again. Only a register's reads show the short time between, since a set's reads may
+# lag. With every seed, a hunt gives the early run of wipe to the set, so this hunt spends its time on the register.
+FLAGS[replaced.BootstrapsAlone].append("--without=set")
 
 WITHOUT_FAULTS = (leaderless.LosesOneSlot, leaderless.EvictsWhenIdle)
 # Two idle cores fit so many runs into one hunt. A busy machine gets further hunts until it has had as many.
 ENOUGH_RUNS = 18
-MISSED = {
-    replaced.BootstrapsAlone: pytest.mark.xfail(
-        reason="one hunt of 90 s often misses it", raises=AssertionError, strict=False
-    )
-}
 
 
 @contextlib.contextmanager
@@ -83,9 +81,7 @@ def failures(folder):
     return []
 
 
-@pytest.mark.parametrize(
-    "store", [pytest.param(it, marks=MISSED.get(it, ())) for it in FLAGS], ids=lambda store: store.__name__
-)
+@pytest.mark.parametrize("store", FLAGS, ids=lambda store: store.__name__)
 def test_a_broken_store_is_found(store, tmp_path):
     runs = 0
     for seed in range(1, ENOUGH_RUNS + 1):
