@@ -54,9 +54,11 @@ def add_shrink_arguments(parser: argparse.ArgumentParser) -> None:
 def run_shrink(options: argparse.Namespace) -> int:
     """Shrink a failed run. Return exit code 0, or 1 if the run shows no violation. Raises RecordError."""
     was = saved.of_run(options.run, simulated=False)
+    original = f"  original: {os.path.relpath(options.run)}"
     try:
         if was.tuning is None:
             print(shrink_on_processes(was, options.limit or LIMIT_S))
+            print(original)
             return 0
         shrunk = shrink(was, options.limit or SIMULATOR_LIMIT_S)
     except CannotShrinkError as error:
@@ -69,6 +71,7 @@ def run_shrink(options: argparse.Namespace) -> int:
     print(shrunk.told("CPU s"))
     print(f"  run:    {os.path.relpath(result.directory)}")
     print(f"  test:   {pasteable(f'pytest {os.path.relpath(test)}')}")
+    print(original)
     return 0
 
 

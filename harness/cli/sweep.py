@@ -235,9 +235,22 @@ def _keep(campaign: Campaign, tally: Tally, most: int) -> list[Path]:
 
 def _tell_failures(campaign: Campaign, tally: Tally, kept: Sequence[Path]) -> None:
     failures = sorted(tally.found, key=lambda one: one.plan.seed)
-    for number, one in enumerate(failures[: max(len(kept), 1)]):
-        first = one.findings[0]
-        print(f"\nseed {one.plan.seed}: {first.by}: {first.kind}: {first.message}")
+    printed: set[tuple[str, str]] = set()
+    for number, one in enumerate(failures):
+        first_of_kind: dict[tuple[str, str], str] = {}
+        for finding in one.findings:
+            first_of_kind.setdefault((finding.by, finding.kind), finding.message)
+        # A seed without a run directory is printed only if it shows something new.
+        if number >= len(kept) and printed.issuperset(first_of_kind):
+            continue
+        printed.update(first_of_kind)
+
+        first, *others = [
+            f"{checker}: {kind}: {message}" for (checker, kind), message in first_of_kind.items()
+        ]
+        print(f"\nseed {one.plan.seed}: {first}")
+        for other in others:
+            print(f"  also:    {other}")
         if number < len(kept):
             print(f"  report:  {os.path.relpath(kept[number] / 'report.html')}")
         print(f"  again:   {pasteable(one.plan.command)}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from crosswind.checkers.verdict import Validity
@@ -27,16 +27,20 @@ class OnProcesses:
     """A `shrink.Repeat` that repeats a run on real processes.
 
     runs: the folder for the run directories. shown: the last run directory that showed the violation
+    first_runs: {a violation, such as "lost-element (workload set)": the first run directory that showed it}
     """
 
     runs: Path
     shown: Path | None = None
+    first_runs: dict[str, Path] = field(default_factory=dict)
 
     def __call__(self, one: Saved, kind: str | None) -> Shown:
         for _ in range(TRIES):
             result = again(one.plan, self.runs, one.schedule, None)
             broken = [verdict for verdict in result.verdicts if verdict.valid is Validity.NO]
             kinds = tuple(anomaly.kind for verdict in broken for anomaly in verdict.anomalies)
+            for violation in _violations(result):
+                self.first_runs.setdefault(violation, result.directory)
             if kinds and kind in (None, *kinds):
                 self.shown = result.directory
                 _, findings = findings_of(load(result.directory))
@@ -44,24 +48,47 @@ class OnProcesses:
         return Shown(())
 
 
+def _violations(result: Result) -> list[str]:
+    """Name each kind of violation of a run, with its workload if the run has several."""
+    return [
+        f"{anomaly.kind} (workload {verdict.workload})" if verdict.workload else anomaly.kind
+        for verdict in result.verdicts
+        for anomaly in verdict.anomalies
+    ]
+
+
 def shrink_on_processes(was: Saved, limit_s: float = LIMIT_S) -> str:
-    """Shrink a failing run on real processes. Save the smallest run that still fails, and return a summary of it."""
+    """Shrink a failing run on real processes. Save the smallest run that still fails, and return a summary of it.
+
+    If the tries showed several violations, also save the first run with each of them.
+    """
     with temporary() as scratch:
         repeat = OnProcesses(Path(scratch))
         shrunk = shrink(was, limit_s, repeat, time.monotonic)
         assert repeat.shown is not None
         RUNS.mkdir(parents=True, exist_ok=True)
-        kept = os.path.relpath(shutil.move(repeat.shown, RUNS / repeat.shown.name))
+        # If all tries showed the same violation, the smallest run is enough.
+        other_runs = repeat.first_runs if len(repeat.first_runs) > 1 else {}
+        saved_at = {
+            directory: os.path.relpath(shutil.move(directory, RUNS / directory.name))
+            for directory in {repeat.shown, *other_runs.values()}
+        }
+    kept = saved_at[repeat.shown]
     plan = shrunk.saved.plan
     plan = replace(plan, schedule=kept) if shrunk.after else replace(plan, nemeses=("none",))
     argument = f"schedule={kept!r}" if shrunk.after else "nemesis='none'"
     line = pasteable(plan.command) if plan.loadable else f"crosswind.run(…, seed={plan.seed}, {argument})"
-    return f"{shrunk.told('s')}\n  run:    {kept}\n  again:  {line}"
+    lines = [shrunk.told("s"), f"  run:    {kept}", f"  again:  {line}"]
+    lines += [f"  first run with {violation}: {saved_at[path]}" for violation, path in other_runs.items()]
+    return "\n".join(lines)
 
 
 def shrink_result(result: Result) -> str:
     """Shrink a run that has just failed, reusing the objects that its test passed in. Return a summary."""
+    kinds = tuple(anomaly.kind for verdict in result.verdicts for anomaly in verdict.anomalies)
     try:
-        return shrink_on_processes(Saved(replace(result.plan, schedule=None), result.schedule, None, "", ()))
+        return shrink_on_processes(
+            Saved(replace(result.plan, schedule=None), result.schedule, None, "", kinds)
+        )
     except CannotShrinkError as error:
         return str(error)

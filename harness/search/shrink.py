@@ -37,6 +37,7 @@ class Shrunk:
     saved: the smallest run that shows the violation
     tries, took_s: how many runs and how many seconds the shrinking took
     before, after: the number of faults before and after shrinking
+    other_kinds: the other kinds of violation that the original run or any try showed
     """
 
     saved: Saved
@@ -44,12 +45,26 @@ class Shrunk:
     took_s: float
     before: int
     after: int
+    other_kinds: tuple[str, ...] = ()
+
+    @property
+    def lost_all_faults(self) -> bool:
+        """Return whether the original run had faults, and the smallest has none."""
+        return self.before > 0 and self.after == 0
 
     def told(self, unit: str) -> str:
         """Describe the run that is left after shrinking. unit: the unit of `took_s`"""
         kind, took = self.saved.kinds[0], f"{self.tries} runs, {self.took_s:.1f} {unit}"
         steps = [f"  {s.at_s:7.3f} s  {s.action:<6}  {s.label}" for s in self.saved.schedule]
-        return "\n".join([f"{kind} needs {self.after} of {self.before} faults ({took})", *steps])
+        lines = [f"{kind} needs {self.after} of {self.before} faults ({took})", *steps]
+        if self.lost_all_faults:
+            lines = [
+                f"{kind} also shows without any fault ({took})",
+                "  That is a finding of its own. The original run had faults, and may show another bug.",
+            ]
+        if self.other_kinds:
+            lines.append(f"  also found, and not shrunk: {', '.join(self.other_kinds)}")
+        return "\n".join(lines)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,13 +115,15 @@ class _Shrinking:
         self._began_s = clock()
         self._tries = 0
         self._was = was
+        self._seen_kinds = list(was.kinds)
         first = self._probe(was, None)
         if not first.kinds:
             raise CannotShrinkError(
                 "the run shows no violation when it is repeated; there is nothing to shrink"
             )
         # Later violations may be consequences of the first.
-        self._kind = first.kinds[0]
+        # The repeat may also show another violation than the original run, and that must not take its place.
+        self._kind = next((kind for kind in first.kinds if kind in was.kinds), first.kinds[0])
         self._best = replace(was, kinds=(self._kind,))
         self._trace_hash, self._blamed = first.trace_hash, first.blamed
 
@@ -130,7 +147,8 @@ class _Shrinking:
             self._end_sooner()
         best = replace(self._best, trace_hash=self._trace_hash)
         after = len(pairs(best.schedule))
-        return Shrunk(best, self._tries, self._clock() - self._began_s, before, after)
+        other_kinds = tuple(kind for kind in dict.fromkeys(self._seen_kinds) if kind != self._kind)
+        return Shrunk(best, self._tries, self._clock() - self._began_s, before, after, other_kinds)
 
     def _fewer(self, about: Callable[[Fault], bool]) -> None:
         """Leave out as many faults as possible among those for which `about` is true."""
@@ -198,7 +216,9 @@ class _Shrinking:
 
     def _probe(self, one: Saved, kind: str | None) -> Shown:
         self._tries += 1
-        return self._repeat(one, kind)
+        shown = self._repeat(one, kind)
+        self._seen_kinds += shown.kinds
+        return shown
 
 
 def sooner(steps: Sequence[Step]) -> Schedule:
