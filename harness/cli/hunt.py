@@ -27,6 +27,7 @@ from crosswind.harness.errors import ExecutorError, known
 from crosswind.harness.hunt.capacity import Capacity
 from crosswind.harness.hunt.hunt import Hunt
 from crosswind.harness.hunt.job import carry_out
+from crosswind.harness.hunt.known import apply_known
 from crosswind.harness.hunt.sources import Sources, collect
 from crosswind.harness.hunt.space import OF_THE_ORCHESTRATOR, Space
 from crosswind.harness.planning.network import machines_of_session
@@ -38,7 +39,6 @@ from crosswind.reports import words
 from crosswind.reports.ci import SearchResult
 from crosswind.reports.hunt.for_ci import for_ci
 from crosswind.reports.hunt.journal import HUNTS, Journal, Options, Outcome, read
-from crosswind.reports.hunt.names import is_excluded
 from crosswind.reports.hunt.summary import clock, line, text
 from crosswind.reports.stored.record import LATEST, RunDirectory
 from crosswind.system.loading import is_own
@@ -223,9 +223,7 @@ def _options(flags: argparse.Namespace) -> tuple[Options, list[Outcome]]:
     for model in options.consistency:
         known("consistency-model", model, MODELS)
     for outcome in earlier:
-        if outcome.failure:
-            is_known = is_excluded(outcome.failure.name, outcome.failed_workload, options.exclude)
-            outcome.ending = "excluded" if is_known else "no"
+        apply_known(outcome, options.exclude)
     return options, earlier
 
 

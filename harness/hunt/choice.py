@@ -147,22 +147,22 @@ class Chooser:
 
         Later runs avoid the cause of a failure, since it would mask other bugs. They also avoid faults without effect.
         """
-        mix, failure = outcome.attempt.mix, outcome.failure
+        mix = outcome.attempt.mix
         is_drawn = (
             mix in self._running and outcome.attempt.purpose == "search" and not outcome.attempt.rechecks
         )
         if is_drawn:
             self._running.remove(mix)
             self._learn_from_drawn(outcome)
-        if outcome.is_judged or failure:
+        if outcome.is_judged or outcome.failure:
             # A half of a pair hits only one node, so it does not replace a turn of its own.
             faults = () if mix.turns else outcome.faults_tried
             self._halves.update(outcome.faults_tried if mix.turns else ())
             self._tried.update(mix.workloads, faults, mix.shapes if outcome.is_judged else ())
         if outcome.ending == "excluded" and len(_singles(mix)) == 1:  # the known finding would only come back
             self._tried.update(mix.nemeses)
-        if failure is not None:
-            key = failure.name, outcome.failed_workload, mix.nodes
+        for failure in outcome.failures:
+            key = failure.name, outcome.workload_of(failure), mix.nodes
             self._failed[key] += is_drawn or not self._failed[key]
             blamed = (it["nemesis"] for it in failure.schedule if it["number"] == failure.blamed)
             self._blamed[failure.name].update(harms(blamed))

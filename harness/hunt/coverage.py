@@ -73,6 +73,8 @@ def _enter_choices(
             reason = NOT_DRAWN if all(case not in cases_drawn(it)[unit] for it in outcomes) else "cut short"
         elif "excluded" in endings:
             reason = "its runs ended in excluded findings"
+        elif unit == FAULTS and any(case in outcome.effective for outcome in outcomes):
+            reason = "took effect only in runs that neither passed nor failed"
         elif unit == FAULTS and all(
             _had_no_turn(it, case) for it in outcomes if case in it.attempt.mix.nemeses
         ):

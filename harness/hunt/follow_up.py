@@ -24,7 +24,7 @@ from crosswind.nemesis.disk.crash_points.choice import ERROR, KILL, POWER, STALL
 from crosswind.nemesis.disk.crash_points.tally import RECOVERY, SHUTDOWN, START
 from crosswind.nemesis.nemesis import Step
 from crosswind.nemesis.schedule import Schedule, from_json, in_order, repeated, stride, to_json, write
-from crosswind.reports.hunt.groups import Case
+from crosswind.reports.hunt.groups import Case, failure_of
 from crosswind.reports.hunt.journal import BACKGROUND, MANY_KEYS, Attempt, Failure, Mix, Options, Purpose
 from crosswind.reports.hunt.names import harms
 from crosswind.system.loading import name_of
@@ -68,7 +68,10 @@ def follow_up(
         wanted_s = min(REPEAT_S, REPEAT_SHARE * options.time_s) / (2 if purpose == "shrink" else 1)
         times = _times(plan, steps, min(wanted_s, most_s - CALM_S - mix.quiet_s))
         mix = mix_for(options, mix, repeated(steps, times, _gap_s(plan)))
-        return Attempt(number, mix, purpose, case.first.attempt.number, to_json(steps), times=times)
+        of = case.first.attempt.number
+        return Attempt(
+            number, mix, purpose, of, to_json(steps), times=times, about=failure_of(case.first).key
+        )
 
     done = [it for it in case.follow_ups if it.ending != "cut"]
     shrinks = [it for it in done if it.attempt.purpose == "shrink"]

@@ -27,7 +27,7 @@ from crosswind.harness.hunt.follow_up import AGAIN, follow_up
 from crosswind.harness.hunt.job import GRACE_S, JUDGED_WITHIN_S, Answer, Job
 from crosswind.harness.hunt.sources import Sources
 from crosswind.harness.hunt.space import Space, plan_of
-from crosswind.harness.hunt.stalls import recheck, set_aside
+from crosswind.harness.hunt.stalls import STALLED, confirm_suspects, recheck, set_aside
 from crosswind.harness.planning.network import HOSTS
 from crosswind.nemesis.disk.crash_points.tally import merged
 from crosswind.reports.hunt.groups import Case, grouped
@@ -278,11 +278,12 @@ class Hunt:
         is_crowded, by_stall, outcome.doubted = attempt.number in self._crowded, outcome.doubted, False
         seen = [it.name.symptom for it in self.findings]
         if attempt.rechecks or (failure and failure.name.symptom in seen):
+            confirm_suspects(outcome, seen)
             return
         # Fewer nodes than ever before may wait for their peers.
         gave_up = outcome.ending == "dropped" and attempt.mix.nodes >= self._space.nodes[0]
         if by_stall:
-            set_aside(outcome, "the machine stalled")
+            set_aside(outcome, STALLED)
         elif is_crowded and outcome.reached == "start" and (outcome.ending == "no" or gave_up):
             set_aside(outcome, "it started beside other clusters")
 
@@ -339,8 +340,8 @@ class Hunt:
         self.outcomes.append(outcome)
         self._space.learn(outcome)
         self._chooser.learn(outcome)
-        place = outcome.failure and outcome.failure.name.place
-        failed = [row for row in outcome.points if slug(row["point"]) == place]
+        places = {failure.name.place for failure in outcome.failures}
+        failed = [row for row in outcome.points if slug(row["point"]) in places]
         self._avoided += [row | {"tried": dict.fromkeys(row["tried"], AVOIDED)} for row in failed]
         nodes = outcome.attempt.mix.nodes
         self._points[nodes] = merged(self._points[nodes], outcome.points)

@@ -26,15 +26,14 @@ from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Answer, Job
+from crosswind.harness.hunt.known import record_failures
 from crosswind.harness.hunt.space import CALM, plan_of
 from crosswind.harness.hunt.stalls import may_be_stall, stall_s
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
-from crosswind.reports.hunt.failures import failure_in
-from crosswind.reports.hunt.groups import failure_of
+from crosswind.reports.hunt.failures import failures_in
 from crosswind.reports.hunt.journal import Outcome
-from crosswind.reports.hunt.names import is_excluded
 from crosswind.reports.page.html import render
 from crosswind.reports.stored.record import LATEST, RecordError, Run, RunDirectory, load
 from crosswind.reports.terminal.text import findings_of
@@ -88,7 +87,9 @@ def answer(job: Job, scratch: Path, tell: Callable[[Outcome], object] = lambda o
     if run is None or outcome.ending != "no":
         tell(outcome)
         return Answer(outcome)
-    pattern = failure_of(outcome).schedule or run.meta["schedule"]
+    # One command serves all failures of the run, so it needs the faults before the latest of them.
+    schedules = [failure.schedule for failure in (*outcome.new_failures, *outcome.suspects)]
+    pattern = max(schedules, key=len) or run.meta["schedule"]
     outcome.command = run.meta["command"] = job.command if pattern else run.meta["command"]
     tell(outcome)
     if pattern:
@@ -137,12 +138,10 @@ def _outcome(job: Job, run: Run, crash: str, error: BaseException | None) -> Out
         outcome.points = facts.get("crash_points", [])
         progress = (it.evidence for it in run.verdicts or () if it.checker == "progress")
         outcome.failovers = next((evidence.get("failovers") for evidence in progress), None)
-    if failures := [folded(failure_in(run, measured, finding), attempt) for finding in findings]:
-        known = job.options.exclude
-        new = [it for it in failures if not is_excluded(it.name, it.workload or attempt.mix.workload, known)]
-        certain = [it for it in new if not may_be_stall(run.history, it)]
-        outcome.failure, outcome.ending = (certain or new or failures)[0], "no" if new else "excluded"
-        outcome.doubted = bool(new) and not certain
+    if failures := [folded(failure, attempt) for failure in failures_in(run, measured, findings)]:
+        suspects = [failure for failure in failures if may_be_stall(run.history, failure)]
+        certain = [failure for failure in failures if failure not in suspects]
+        record_failures(outcome, certain, suspects, job.options.exclude)
         # A node that ends in order while it starts may have been given a wrong setting.
         if outcome.reached == "start" and all(0 <= it["code"] < _BY_SIGNAL for it in facts["exits"]):
             outcome.why = crash

@@ -6,6 +6,8 @@ Such a run counts as unknown, and is repeated while no other cluster runs. A wro
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from crosswind.checkers.history import History
 from crosswind.checkers.host import lag_within
 from crosswind.checkers.words import NS_PER_S
@@ -24,6 +26,7 @@ _OF_TIME = {
     "revived-element": "recovered",
     "stalled-watch": "start",
 }
+STALLED = "the machine stalled"
 
 
 def stall_s(history: History, since: str = "start") -> float:
@@ -51,7 +54,20 @@ def set_aside(outcome: Outcome, cause: str) -> None:
     """Change a run's outcome to "unknown". cause: the problem of the machine that may have caused the failure"""
     said = outcome.failure.headline if outcome.failure else outcome.why
     outcome.doubted, outcome.suspect, outcome.failure = True, outcome.failure, None
+    outcome.suspects += outcome.further
+    outcome.further = ()
     outcome.ending, outcome.broke, outcome.why = "unknown", False, f"{cause}: {said}"
+
+
+def confirm_suspects(outcome: Outcome, found_symptoms: Collection[str]) -> None:
+    """Count a run's suspects as failures if the run was alone, or if the hunt has already found their symptoms."""
+    confirmed = tuple(
+        failure
+        for failure in outcome.suspects
+        if outcome.attempt.rechecks or failure.name.symptom in found_symptoms
+    )
+    outcome.further += confirmed
+    outcome.suspects = tuple(failure for failure in outcome.suspects if failure not in confirmed)
 
 
 def recheck(options: Options, doubted: Outcome, number: int) -> Attempt:

@@ -3,19 +3,47 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from crosswind.checkers.history import Call
 from crosswind.checkers.runs.maintained import MAINTENANCE
 from crosswind.checkers.verdict import Anomaly
 from crosswind.reports import words
-from crosswind.reports.findings import Finding
+from crosswind.reports.findings import Finding, find
 from crosswind.reports.hunt.journal import Failure
 from crosswind.reports.hunt.names import name_of, workloads_in
 from crosswind.reports.measure import Measured
-from crosswind.reports.rows import calls_named
+from crosswind.reports.rows import calls_named, time_of
 from crosswind.reports.stored.record import Run
+
+
+def failures_in(run: Run, measured: Measured, findings: Sequence[Finding]) -> list[Failure]:
+    """Return a failure for each workload, checker and symptom of a run. Those of `findings` come first.
+
+    A run's report lists an anomaly under an earlier one that may have caused it. That is only a guess, so a hunt
+    keeps both: otherwise a known finding would hide a new one.
+    """
+    all_findings = list(findings)
+    reported = {id(finding.anomaly) for finding in findings}
+    for verdict in run.verdicts or ():
+        by_symptom: dict[tuple[str, str], list[Anomaly]] = {}
+        for anomaly in verdict.anomalies:
+            symptom = name_of(verdict.checker, anomaly, (), "", "").symptom
+            by_symptom.setdefault((anomaly.kind, symptom), []).append(anomaly)
+        for anomalies in by_symptom.values():
+            if reported.isdisjoint(map(id, anomalies)):
+                all_findings += find(measured, [replace(verdict, anomalies=tuple(anomalies))])
+            # The first may have shown before any fault, and then says nothing about those that showed under faults.
+            if len(anomalies) > 1:
+                latest = max(anomalies, key=time_of)
+                all_findings += find(measured, [replace(verdict, anomalies=(latest,))])
+
+    failures: dict[str, Failure] = {}
+    for finding in all_findings:
+        failure = failure_in(run, measured, finding)
+        failures.setdefault(failure.key, failure)
+    return list(failures.values())
 
 
 def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
@@ -43,6 +71,7 @@ def failure_in(run: Run, measured: Measured, finding: Finding) -> Failure:
         finding.step if finding.step is not None else _likeliest(run, finding, before),
         own,
         tuple(finding.sql),
+        finding.checker,
     )
 
 

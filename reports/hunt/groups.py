@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from crosswind.checkers.transactions.consistency import ANOMALIES
-from crosswind.reports.hunt.journal import Failure, Outcome
-from crosswind.reports.hunt.names import NO_FAULT, Name, includes
+from crosswind.reports.hunt.journal import Attempt, Failure, Outcome
+from crosswind.reports.hunt.names import NO_FAULT, Name, includes, workloads_in
 
 # A failure at so many different crash points does not depend on the point.
 ANY_POINT = 3
@@ -16,27 +16,66 @@ ANY_POINT = 3
 
 @dataclass
 class Case:
-    """A failing run, and the runs that repeated or shrank it."""
+    """One failure of a run, and the runs that repeated or shrank it.
+
+    first: the run, focused on this failure
+    """
 
     first: Outcome
     follow_ups: list[Outcome] = field(default_factory=list)
 
-    def shows_in(self, outcome: Outcome) -> bool:
-        """Return whether a run has this case's symptom.
+    def failure_in(self, outcome: Outcome) -> Failure | None:
+        """Return the failure of a run that is this case again, or None.
 
+        It must have the same symptom in the same workload. A failure without faults never stands for one with faults.
         In a repeat, any anomaly of transactions counts for another, since timing decides which of them shows first.
         """
-        if outcome.failure is None:
-            return False
-        symptoms = {outcome.failure.name.symptom, failure_of(self.first).name.symptom}
-        is_repeat = (outcome.attempt.purpose, outcome.ending) == ("repeat", "no")
-        return len(symptoms) == 1 or (is_repeat and symptoms <= {*ANOMALIES})
+        original = failure_of(self.first)
+        workloads = set(workloads_in(self.first.failed_workload))
+        candidates = [
+            failure
+            for failure in outcome.failures
+            if failure.is_fault_free == original.is_fault_free
+            and workloads.intersection(workloads_in(outcome.workload_of(failure)))
+        ]
+        matches = [failure for failure in candidates if failure.name.symptom == original.name.symptom]
+        matches.sort(key=lambda failure: failure.checker != original.checker)
+        if outcome.attempt.purpose == "repeat" and original.name.symptom in ANOMALIES:
+            matches += [
+                failure
+                for failure in outcome.new_failures
+                if failure in candidates and failure.name.symptom in ANOMALIES
+            ]
+        return matches[0] if matches else None
+
+    def shows_in(self, outcome: Outcome) -> bool:
+        return self.failure_in(outcome) is not None
+
+    @property
+    def runs(self) -> list[Outcome]:
+        """Return the runs that show this failure, each focused on it."""
+        runs = [self.first]
+        for outcome in self.follow_ups:
+            if failure := self.failure_in(outcome):
+                runs.append(outcome.focused_on(failure))
+        return runs
 
     @property
     def smallest(self) -> Outcome:
         """Return the run that shows the failure with the fewest faults and, among those, the simplest options."""
-        shown = [it for it in self.follow_ups if it.ending == "no" and self.shows_in(it)]
-        return min([self.first, *shown], key=_size)
+        first, *later = self.runs
+        return min([first, *(run for run in later if run.ending == "no")], key=_size)
+
+    @property
+    def fault_free_names(self) -> list[str]:
+        """Return the names under which the symptom showed without faults, while this failure with faults was shrunk."""
+        original = failure_of(self.first)
+        if original.is_fault_free:
+            return []
+        failures = [failure for run in self.follow_ups for failure in run.failures if failure.is_fault_free]
+        return sorted(
+            {str(failure.name) for failure in failures if failure.name.symptom == original.name.symptom}
+        )
 
     @property
     def shown(self) -> Outcome:
@@ -73,6 +112,40 @@ class Group:
     @property
     def found_s(self) -> float:
         return min(case.first.at_s for case in self.cases)
+
+    @property
+    def original(self) -> Outcome | None:
+        """Return the run that showed the finding first, or None if the report shows that very run.
+
+        A smaller run with the same symptom may show another bug, so it never replaces the original.
+        """
+        first = min((case.first for case in self.cases), key=lambda run: (run.at_s, run.attempt.number))
+        return None if first.attempt == self.cases[0].shown.attempt else first
+
+    @property
+    def in_other_workloads(self) -> list[Outcome]:
+        """Return a run for each further workload that has the finding, since its name does not say which do."""
+        seen = {self.cases[0].first.failed_workload, self.cases[0].shown.failed_workload}
+        if self.original:
+            seen.add(self.original.failed_workload)
+        runs = []
+        for case in sorted(self.cases[1:], key=lambda case: case.first.at_s):
+            workload = case.first.failed_workload
+            is_of_one_workload = len(workloads_in(workload)) == 1
+            if is_of_one_workload and workload not in seen:
+                seen.add(workload)
+                runs.append(case.first)
+        return runs
+
+    @property
+    def other_symptoms(self) -> list[str]:
+        """Return the further symptoms that the finding's checker reported in the same runs and workloads."""
+        symptoms = set()
+        for case in self.cases:
+            for run in case.runs:
+                source = failure_of(run).source
+                symptoms |= {failure.name.symptom for failure in run.new_failures if failure.source == source}
+        return sorted(symptoms - {self.name.symptom})
 
 
 def failure_of(outcome: Outcome) -> Failure:
@@ -121,13 +194,26 @@ def _size(outcome: Outcome) -> tuple[int, bool, int]:
 
 
 def _cases(outcomes: Sequence[Outcome]) -> list[Case]:
-    cases: dict[int | None, Case] = {}
+    """Return a case for each failed checker of each run and workload, unless the run was meant to show it again."""
+    cases: dict[int | None, list[Case]] = {}
     for outcome in outcomes:
-        if followed := cases.get(outcome.attempt.of):
+        sources = set()
+        if followed := _followed(outcome.attempt, cases.get(outcome.attempt.of, [])):
             followed.follow_ups.append(outcome)
-        if outcome.ending == "no" and not (followed and followed.shows_in(outcome)):
-            cases[outcome.attempt.number] = Case(outcome)
-    return list(cases.values())
+            expected = followed.failure_in(outcome)
+            if expected and expected in outcome.new_failures:
+                sources.add(expected.source)
+
+        for failure in outcome.new_failures:
+            if failure.source not in sources:
+                sources.add(failure.source)
+                cases.setdefault(outcome.attempt.number, []).append(Case(outcome.focused_on(failure)))
+    return [case for of_run in cases.values() for case in of_run]
+
+
+def _followed(attempt: Attempt, cases: Sequence[Case]) -> Case | None:
+    """Return the one of a run's cases that an attempt repeats or shrinks."""
+    return next((case for case in cases if attempt.about in ("", failure_of(case.first).key)), None)
 
 
 def _conditions(name: Name) -> tuple[int, bool]:

@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec import Struct, structs
 
-from crosswind.reports.hunt.names import Name, workloads_in
+from crosswind.reports.hunt.names import NO_FAULT, Name, workloads_in
 from crosswind.reports.stored.record import RecordError
 
 HUNTS = Path("reports/hunts")
@@ -122,6 +122,7 @@ class Attempt(Struct, frozen=True):
 
     of:       the number of the failing run that this run repeats or shrinks
     schedule: the faults to inject; None if they are drawn at random
+    about:    the `key` of the failure of run `of` that this run follows up; "" means its first failure
     times:    how many times the run executes the schedule
     rechecks: the number of an earlier run whose failure is in doubt. This run repeats it with no other cluster running
     """
@@ -133,6 +134,7 @@ class Attempt(Struct, frozen=True):
     schedule: list[dict[str, Any]] | None = None
     rechecks: int | None = None
     times: int = 1
+    about: str = ""
 
 
 class Failure(Struct, frozen=True):
@@ -142,6 +144,7 @@ class Failure(Struct, frozen=True):
     blamed:   the step number of the fault that most likely caused the violation
     workload: the workload that showed the violation; "" if it belongs to the run as a whole
     sql:      the statements of each operation that shows the violation, if the SQL client sent them
+    checker:  the checker that found the violation; "" in journals of earlier releases
     """
 
     name: Name
@@ -152,6 +155,22 @@ class Failure(Struct, frozen=True):
     blamed: int | None = None
     workload: str = ""
     sql: tuple[str, ...] = ()
+    checker: str = ""
+
+    @property
+    def source(self) -> tuple[str, str, bool]:
+        """Return what the failures of a run share if they count as one finding."""
+        return self.workload, self.checker, self.is_fault_free
+
+    @property
+    def key(self) -> str:
+        """Return what distinguishes this failure from the other failures of its run."""
+        key = f"{self.workload}/{self.checker}/{self.name.symptom}"
+        return f"{key}/{NO_FAULT}" if self.is_fault_free else key
+
+    @property
+    def is_fault_free(self) -> bool:
+        return self.name.faults == (NO_FAULT,)
 
     @property
     def faults(self) -> int:
@@ -163,6 +182,9 @@ class Outcome(Struct, tag="run", omit_defaults=True):
 
     why:       an explanation of the field `ending`, if that is neither "yes" nor "no"
     reached:   the last phase that the run reached: the start of the nodes, their first operations, or the load
+    failure:   the run's first failure. --known covers it only if `ending` is "excluded"
+    further:   the run's other failures that --known does not cover: one for each workload, checker and symptom
+    known:     the run's other failures that --known covers
     faults:    how many faults took effect
     points:    the crash points that the run saw and tried
     effective: the nemeses that took effect
@@ -178,6 +200,7 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     stall_s:   how long the machine stalled the run; 0 if there was no stall
     doubted:   whether the result is unknown because a stall or another cluster may have caused the failure
     suspect:   the failure that the run showed, if `doubted` is true
+    suspects:  the run's other failures that a stall or another cluster may have caused
     deletes:   for each workload that supports deletes, why it deleted nothing; "" if it did delete
     actions:   how many maintenance actions succeeded in the background
     """
@@ -207,11 +230,47 @@ class Outcome(Struct, tag="run", omit_defaults=True):
     unproven_pairs: tuple[str, ...] = ()
     deletes: dict[str, str] = {}
     actions: int = 0
+    further: tuple[Failure, ...] = ()
+    known: tuple[Failure, ...] = ()
+    suspects: tuple[Failure, ...] = ()
+
+    @property
+    def failures(self) -> list[Failure]:
+        """Return all failures of the run that are beyond doubt, with the known ones last."""
+        first = [self.failure] if self.failure else []
+        return [*first, *self.further, *self.known]
+
+    @property
+    def new_failures(self) -> list[Failure]:
+        """Return the failures that fail the hunt."""
+        if self.failure is None or self.ending != "no":
+            return []
+        return [self.failure, *self.further]
+
+    @property
+    def known_failures(self) -> list[Failure]:
+        """Return the failures that --known covers."""
+        return self.failures if self.ending == "excluded" else list(self.known)
+
+    def focused_on(self, failure: Failure) -> Outcome:
+        """Return a copy of this outcome in which one of its failures comes first, and decides the ending."""
+        ending = "excluded" if failure in self.known_failures else "no"
+        return structs.replace(
+            self,
+            ending=ending,
+            failure=failure,
+            further=tuple(other for other in self.new_failures if other != failure),
+            known=tuple(other for other in self.known_failures if other != failure),
+        )
+
+    def workload_of(self, failure: Failure) -> str:
+        """Return the workload that showed a failure, or else all workloads of the run joined by "+"."""
+        return failure.workload or self.attempt.mix.workload
 
     @property
     def failed_workload(self) -> str:
-        """Return the workload that showed the failure, or else all workloads of the run joined by "+"."""
-        return (self.failure and self.failure.workload) or self.attempt.mix.workload
+        """Return `workload_of` the first failure, or all workloads of a run without one."""
+        return self.workload_of(self.failure) if self.failure else self.attempt.mix.workload
 
     @property
     def is_judged(self) -> bool:

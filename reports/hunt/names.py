@@ -50,9 +50,11 @@ class Name(Struct, frozen=True):
         if not any(fnmatchcase(it, self.symptom) for it in (other.symptom, other.symptom.partition(":")[0])):
             return False
         if self.faults == (NO_FAULT,):
-            if not self.place:
-                return other.faults == self.faults
-            return any(fnmatchcase(slug(it), self.place) for it in (workload, *workloads_in(workload)))
+            # The same symptom under faults may be another bug.
+            if other.faults != self.faults:
+                return False
+            workloads = (workload, *workloads_in(workload))
+            return any(fnmatchcase(slug(name), self.place or "*") for name in workloads)
         has_faults = all(any(fnmatchcase(it, fault) for it in other.faults) for fault in self.faults)
         return has_faults and fnmatchcase(other.place, self.place or "*")
 

@@ -17,7 +17,7 @@ from crosswind.nemesis.pairs import DURING, OTHERS, SAME
 from crosswind.reports import points, words
 from crosswind.reports.account import Account, Effect, Entry
 from crosswind.reports.hunt.groups import Group, failure_of, grouped
-from crosswind.reports.hunt.journal import Options, Outcome
+from crosswind.reports.hunt.journal import Failure, Options, Outcome
 from crosswind.reports.hunt.names import NO_FAULT, Name
 from crosswind.reports.hunt.units import (
     COMBINATIONS,
@@ -152,14 +152,50 @@ class Summary:
         return ", ".join(f"{seen[ending]} {word}" for ending, word in ENDINGS.items() if seen[ending])
 
     @property
+    def faults(self) -> int:
+        """Return how many faults took effect, in all runs."""
+        return sum(run.faults for run in self.outcomes)
+
+    @property
+    def operations(self) -> int:
+        """Return how many operations succeeded, in all runs."""
+        return sum(run.operations for run in self.outcomes)
+
+    @property
+    def unjudged_faults(self) -> str:
+        """Say how many of the faults took effect in runs that neither passed nor failed; "" if none did."""
+        runs = [run for run in self.outcomes if run.faults and not run.is_judged]
+        if not runs:
+            return ""
+        faults = count(sum(run.faults for run in runs), "fault")
+        endings = ", ".join(dict.fromkeys(ENDINGS[run.ending] for run in runs))
+        return f"not counted as tried: {faults} in {count(len(runs), 'run')} that neither passed nor failed ({endings})"
+
+    @property
     def totals(self) -> str:
-        """Describe how many faults took effect and how many operations succeeded in the runs that passed or failed."""
-        judged = [it for it in self.outcomes if it.is_judged]
-        faults, operations = sum(it.faults for it in judged), sum(it.operations for it in judged)
-        said = f"{count(faults, 'fault')} took effect and {count(operations, 'operation')} succeeded"
-        if actions := sum(it.actions for it in judged):
-            said += f", with {count(actions, 'maintenance action')} in the background"
-        return (said + ", not counting the excluded runs" * bool(self.excluded)) * bool(judged)
+        """Describe how many faults took effect and how many operations succeeded; "" if nothing happened."""
+        if not (self.faults or self.operations):
+            return ""
+        totals = (
+            f"{count(self.faults, 'fault')} took effect and {count(self.operations, 'operation')} succeeded"
+        )
+        if actions := sum(run.actions for run in self.outcomes):
+            totals += f", with {count(actions, 'maintenance action')} in the background"
+        if self.unjudged_faults:
+            totals += f"; {self.unjudged_faults}"
+        return totals
+
+    @property
+    def suspicions(self) -> list[str]:
+        """Describe each failure that is no finding because the machine may have caused it, unless `doubts` has it."""
+        found = {case.failure.name for finding in self.findings for case in finding.cases}
+        return [
+            f"run {run.attempt.number} also showed {failure.name}, which a stall of the machine or another cluster"
+            f" may have caused: {failure.headline}"
+            for run in self.outcomes
+            for failure in run.suspects
+            if failure.name not in found
+        ]
 
     @cached_property
     def tried(self) -> dict[str, dict[str, Counter[str]]]:
@@ -182,7 +218,8 @@ class Summary:
 
     @property
     def excluded(self) -> Counter[str]:
-        return Counter(str(failure_of(it).name) for it in self.outcomes if it.ending == "excluded")
+        """Count the runs that showed each known finding."""
+        return Counter(name for run in self.outcomes for name in _distinct_names(run.known_failures))
 
     @property
     def doubts(self) -> list[Outcome]:
@@ -213,6 +250,30 @@ def _names(entries: Sequence[Entry]) -> str:
     )
 
 
+def _distinct_names(failures: Sequence[Failure]) -> list[str]:
+    return list(dict.fromkeys(str(failure.name) for failure in failures))
+
+
+def failure_names(outcome: Outcome) -> str:
+    """List the names of a run's failures, and mark the known ones if the run has other failures too."""
+    names = _distinct_names(outcome.new_failures)
+    mark = " (known)" if names else ""
+    names += [name + mark for name in _distinct_names(outcome.known_failures)]
+    return ", ".join(names)
+
+
+def related_runs(finding: Group) -> list[tuple[str, Outcome]]:
+    """Return the runs that a report shows beside a finding's smallest run, each with its label."""
+    runs = [("original", finding.original)] if finding.original else []
+    return runs + [("also", run) for run in finding.in_other_workloads]
+
+
+def describe_run(run: Outcome) -> str:
+    """Say in which run and workload a failure showed, and under which name."""
+    failure = failure_of(run)
+    return f"{failure.name} in run {run.attempt.number}, workload {run.failed_workload}: {failure.headline}"
+
+
 def clock(seconds: float) -> str:
     """Return a time such as 4:05 or 1:04:05."""
     minutes, rest = divmod(int(seconds), 60)
@@ -229,16 +290,17 @@ def frequency(finding: Group) -> str:
         for it in finding.cases
         if not finding.name.covers(it.failure.name, it.first.failed_workload)
     }
-    shown = (run for it in finding.cases for run in (it.first, *it.follow_ups) if it.shows_in(run))
-    others = sorted({failure_of(run).name.symptom for run in shown} - {finding.name.symptom})
+    runs = {it.first.attempt.number for it in finding.cases}
+    others = finding.other_symptoms
     return "; ".join(
         [
-            f"found in {count(len(finding.cases), 'run')}, first after {clock(finding.found_s)}",
+            f"found in {count(len(runs), 'run')}, first after {clock(finding.found_s)}",
             f"came back in {sum(repeats)} of {count(len(repeats), 'repeat')}"
             if repeats
             else "not repeated yet",
             f"shrunk from {count(before, 'fault')} to {after}" if after < before else count(after, "fault"),
             *([f"also showed as {listed(others)}"] if others else []),
+            *(f"{name} needs no fault, and may be the same bug" for name in case.fault_free_names),
             *(f"{it} was not shrunk, and may be another bug" for it in sorted(merged)),
         ]
     )
@@ -291,7 +353,7 @@ def line(outcome: Outcome) -> str:
     purpose = "" if attempt.of is None else f" ({attempt.purpose}s run {attempt.of})"
     purpose += "" if attempt.rechecks is None else f" (run {attempt.rechecks} again, alone)"
     ending = "broke" if outcome.broke else ENDINGS[outcome.ending]
-    said = str(outcome.failure.name) if outcome.failure else words.shorten(outcome.why, WIDTH)
+    said = failure_names(outcome) if outcome.failure else words.shorten(outcome.why, WIDTH)
     begin = f"{clock(outcome.at_s):>6}  run {attempt.number:<3} {ending:<9}"
     return words.visible(f"{begin} {attempt.mix}{purpose}{said and ': '}{said}")
 
@@ -312,8 +374,7 @@ def text(summary: Summary) -> str:
         lines += _field("  needs", needed_sql(finding))
         lines += [it for sql in failure_of(run).sql[:DOUBTS_TOLD] for it in _field("  SQL", sql)]
         lines += _field("  seen", frequency(finding))
-        report = f"{directory}/{run.directory}/report.html" if run.directory else "not saved"
-        lines += [f"  report:   {report}", *[f"  again:    {run.command}"] * bool(run.command)]
+        lines += _runs_of(finding, directory)
         if run.reached == "start":
             remedy = "if the system cannot run so, leave that node count or fault out with --without"
             lines += _field("  start", f"it failed while it started for {run.attempt.mix}; {remedy}")
@@ -334,12 +395,36 @@ def text(summary: Summary) -> str:
     lines += _field("excluded", ", ".join(f"{name} ({n})" for name, n in summary.excluded.items()))
     for run in summary.doubts[:DOUBTS_TOLD]:
         lines += _field(run.ending, f"run {run.attempt.number} ({run.attempt.mix}): {run.why}")
+    for suspicion in summary.suspicions:
+        lines += _field("unknown", suspicion)
     for gap in summary.gaps:
         lines += _field("not tested", gap)
     for warning in summary.warnings:
         lines += _field("warning", warning)
     lines += _field("not saved", summary.unsaved)
     return "\n".join(map(words.visible, [*lines, f"page:       {directory}/report.html"]))
+
+
+def _runs_of(finding: Group, directory: str) -> list[str]:
+    """Return the lines that lead to a finding's smallest run, and to its related runs."""
+    smallest = finding.cases[0].shown
+    lines = _report_and_command(smallest, directory, "  ")
+    printed_runs = {smallest.attempt.number}
+    for label, related in related_runs(finding):
+        lines += _field(f"  {label}", describe_run(related))
+        if related.attempt.number not in printed_runs:
+            printed_runs.add(related.attempt.number)
+            lines += _report_and_command(related, directory, "    ")
+    return lines
+
+
+def _report_and_command(run: Outcome, directory: str, indent: str) -> list[str]:
+    """Return the lines with a run's report and its command. They are not wrapped, so that they can be copied."""
+    report = f"{directory}/{run.directory}/report.html" if run.directory else "not saved"
+    lines = [f"{indent + 'report:':<12}{report}"]
+    if run.command:
+        lines.append(f"{indent + 'again:':<12}{run.command}")
+    return lines
 
 
 def page(summary: Summary) -> str:
@@ -353,6 +438,8 @@ def page(summary: Summary) -> str:
         clock=clock,
         frequency=frequency,
         order=order,
+        failure_names=failure_names,
+        related_runs=related_runs,
         pairs=PAIRS,
         points_table=points.table,
     )

@@ -269,13 +269,14 @@ def test_exclusion_covers_a_cause_and_no_other():
         "", Anomaly("lost-append", ""), ["pause", "crash-point-kill"], "before write wal/#", "append"
     )
     assert str(name) == "lost-write/kill+pause/before-write-wal-N"
-    for pattern in (str(name), "lost-element", "lost-write/kill", "*/kill/*wal*", "lost-write/none/append"):
+    for pattern in (str(name), "lost-element", "lost-write/kill", "*/kill/*wal*"):
         assert is_excluded(name, "append", [pattern]), pattern
     others = [
         "stale-read",
         "lost-write/power-off",
         "lost-write/kill/after-*",
         "lost-write/none/set",
+        "lost-write/none/append",
         "*/none",
     ]
     assert not is_excluded(name, "append", others)
@@ -287,7 +288,7 @@ def test_exclusion_covers_a_cause_and_no_other():
         ("a/kill+pause a/kill b/kill a/power-off", "a/kill b/kill a/power-off"),
         ("a/kill/x a/kill/x a/kill/y", "a/kill/x a/kill/y"),
         ("a/kill/x a/kill/y a/kill/z", "a/kill"),
-        ("a/kill a/none/set", "a/none/set"),
+        ("a/kill a/none/set", "a/kill a/none/set"),
         ("a/kill/x a/pause+rotate b/pause+rotate", "a/kill/x b/pause+rotate"),
         ("a/reset a/close+kill a/kill+pause", "a/reset a/kill+pause"),
         (

@@ -239,4 +239,4 @@ def test_a_hunt_whose_faults_all_hit_a_known_finding_says_so():
     )
     validity, reason = summary.conclusion
     assert validity == "vacuous" and "ended in a known finding" in reason and "--time" not in reason
-    assert summary.totals.endswith("not counting the excluded runs")
+    assert summary.totals.endswith("1 fault in 1 run that neither passed nor failed (excluded)")

@@ -52,7 +52,6 @@ def followed(fails, blamed, **given):
         ([{"stop"}, {"kill"}], "kill+stop"),
         ([{"crash-point-power", "power-off"}], "power-off"),
         ([{"crash-point-power"}], "power-off/after-write-log"),
-        ([], "none"),
     ],
 )
 def test_a_name_has_only_what_the_failure_needs(needs, name, blamed):
@@ -62,9 +61,16 @@ def test_a_name_has_only_what_the_failure_needs(needs, name, blamed):
     assert (smallest.workload, smallest.shapes) == ("set", ())
 
 
+@pytest.mark.parametrize("blamed", [0, 3, 4])
+def test_a_failure_that_needs_no_fault_is_found_beside_the_original(blamed):
+    case = followed(lambda *_: True, blamed)
+    assert case.failure.faults == 1
+    assert case.fault_free_names == ["lost-write/none"]
+
+
 def test_a_shape_and_a_second_workload_stay_if_they_are_needed():
     smallest = followed(lambda _, mix: mix.quiet_s and len(mix.workloads) == 2, 4).smallest.attempt.mix
-    assert str(smallest) == "register+set, none, 3 nodes, quiet time"
+    assert str(smallest) == "register+set, kill, 3 nodes, quiet time"
 
 
 def test_a_failure_that_never_comes_back_gets_one_guess_and_its_repeats():

@@ -1,0 +1,44 @@
+"""Decides which failures of a run fail the hunt, and which of them --known covers."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from crosswind.harness.hunt.stalls import STALLED, set_aside
+from crosswind.reports.hunt.journal import Failure, Outcome
+from crosswind.reports.hunt.names import is_excluded
+
+
+def record_failures(
+    outcome: Outcome, certain: Sequence[Failure], suspects: Sequence[Failure], patterns: Sequence[str]
+) -> None:
+    """Store a run's failures in its outcome, and set the ending. Each failure is compared with the patterns alone.
+
+    suspects: the failures that a stall of the machine may have caused. If only these are new, the outcome is `doubted`
+    """
+    known = [
+        failure
+        for failure in (*certain, *suspects)
+        if is_excluded(failure.name, outcome.workload_of(failure), patterns)
+    ]
+    new = [failure for failure in certain if failure not in known]
+    new_suspects = [failure for failure in suspects if failure not in known]
+
+    outcome.ending = "no" if new or new_suspects else "excluded"
+    outcome.doubted = bool(new_suspects) and not new
+    outcome.failure = (new or new_suspects or known)[0]
+    outcome.further = tuple(new[1:])
+    outcome.known = tuple(failure for failure in known if failure is not outcome.failure)
+    outcome.suspects = tuple(failure for failure in new_suspects if failure is not outcome.failure)
+
+
+def apply_known(outcome: Outcome, patterns: Sequence[str]) -> None:
+    """Judge a saved outcome again, because a resumed hunt may have other patterns."""
+    if not outcome.failures:
+        return
+    suspects = [outcome.suspect] if outcome.suspect else []
+    suspects += outcome.suspects
+    outcome.suspect = None
+    record_failures(outcome, outcome.failures, suspects, patterns)
+    if outcome.doubted:
+        set_aside(outcome, STALLED)
