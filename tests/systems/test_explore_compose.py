@@ -156,3 +156,32 @@ def test_a_port_that_is_held_gets_one_line_and_no_call(explore, listener):
     listener.setblocking(False)
     with pytest.raises(BlockingIOError):
         listener.accept()
+
+
+# A POST to `api` is passed on to `queue`, which keeps it in memory. `api` also writes a file.
+RELAYING = """import http.server, sys, urllib.request as web
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        if sys.argv[1] == "api":
+            web.urlopen("http://queue:8000/jobs", b"").close()
+            open("/etc/ordered", "w").close()
+        self.send_response(204)
+        self.end_headers()
+http.server.HTTPServer(("", 8000), Handler).serve_forever()
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("setting", ["", 'services.queue = "server"'])
+def test_a_call_to_an_unknown_image_is_a_gap_until_it_is_explained(setting, explore, shop):
+    services = {
+        name: {"image": stand_in("python"), "command": ["python3", "-c", RELAYING, name], "expose": [8000]}
+        for name in ("api", "queue")
+    }
+    services["api"]["environment"] = ["no_proxy=*"]
+    toml = f'compose = "relay.yml"\ncommands.order = "curl -sS -X POST $URL"\n{setting}'
+    write(shop, {"relay.yml": json.dumps({"services": services}), "app.toml": toml})
+
+    code, output = explore("app.toml", "order", "--faults=lose-request")
+    assert code == (0 if setting else 2), output
+    assert ('write `services.queue = "server"`' in output) == (not setting), output
