@@ -191,24 +191,35 @@ class _Overlays:
             self._mount(folder, upper)
             return
         # An overlay cannot show the mounts below its folder, so each entry is covered by itself.
+        is_private = is_within(folder, self._private)
         for entry in entries(folder):
-            path, copy = Path(entry), upper / entry.name
-            if not (entry.is_symlink() or os.access(path, os.R_OK)):
-                continue
-            if entry.is_dir(follow_symlinks=False):
-                if path in self._private and not is_within(folder, self._private):
-                    continue  # it was covered before the machine's folders
-                self.cover(path)
-            elif os.path.lexists(copy) or (_is_socket(entry) and path not in self._kept_sockets):
-                continue
-            elif entry.is_symlink() or (
-                entry.is_file()
-                and (is_within(path, self._projects) or entry.stat().st_size < _MOST_COPIED_BYTES)
-            ):
-                shutil.copy2(path, copy, follow_symlinks=False)
-            else:
-                copy.touch()
-                _show(path, copy)
+            copy = upper / entry.name
+            if Path(entry) in self._private and not is_private:
+                continue  # it was covered before the machine's folders
+            try:
+                self._cover_entry(entry, copy)
+            except OSError:
+                if is_private:
+                    raise
+                # Such an entry has just been removed, or cannot be read, as a network namespace in /run/netns.
+                with contextlib.suppress(OSError):
+                    copy.unlink()
+
+    def _cover_entry(self, entry: os.DirEntry[str], copy: Path) -> None:
+        path = Path(entry)
+        if not (entry.is_symlink() or os.access(path, os.R_OK)):
+            return
+        if entry.is_dir(follow_symlinks=False):
+            self.cover(path)
+        elif os.path.lexists(copy) or (_is_socket(entry) and path not in self._kept_sockets):
+            return
+        elif entry.is_symlink() or (
+            entry.is_file() and (is_within(path, self._projects) or entry.stat().st_size < _MOST_COPIED_BYTES)
+        ):
+            shutil.copy2(path, copy, follow_symlinks=False)
+        else:
+            copy.touch()
+            _show(path, copy)
 
     def _mount(self, folder: Path, upper: Path) -> None:
         work = Path(tempfile.mkdtemp(dir=self._tree.parent))

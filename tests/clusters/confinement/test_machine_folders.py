@@ -125,3 +125,9 @@ def test_root_in_docker_explores_an_sql_store(store, client, tmp_path):
     code, output = run(shlex.join(command), tmp_path)
     assert code == 0, output
     assert "sales" in output
+
+
+def test_an_unreadable_mount_leaves_its_neighbours_in_the_view(tmp_path):
+    namespace = "touch /srv/cache/net; mount --bind /proc/self/ns/net /srv/cache/net\n---\n"
+    output = on_own_machine(namespace + confined(WRITE, MACHINES["overlay-user"]), tmp_path)
+    assert output.split() == ["{}", "real", "new", "1"]
