@@ -24,4 +24,4 @@ async def elected(
         term, node = max(leaders, default=(0, ""))
         return (node, term) if term > after_term else None
 
-    return await until(elected_now, within_s, POLL_S)
+    return await until(elected_now, within_s, POLL_S, what=f"a leader of a term after {after_term}")

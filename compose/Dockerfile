@@ -71,7 +71,7 @@ CMD ["python", "-m", "compose.node.worker"]
 FROM node AS clients
 COPY compose/__init__.py compose/
 COPY compose/node compose/node
-COPY crosswind/__init__.py crosswind/_moved.py crosswind/_polling.py crosswind/
+COPY crosswind/__init__.py crosswind/_log.py crosswind/_moved.py crosswind/_polling.py crosswind/
 COPY system crosswind/system
 COPY clusters crosswind/clusters
 CMD ["python", "-m", "compose.node.clients"]

@@ -46,7 +46,8 @@ def _sources() -> str:
     paths = [ROOT / "constraints.txt", *sorted((ROOT / "compose" / "node").glob("*.txt"))]
     for package in ("compose", "system", "clusters"):
         paths += sorted(path for path in (ROOT / package).rglob("*") if path.suffix in SOURCES)
-    for path in [*paths, ROOT / "crosswind" / "_polling.py", ROOT / "compose" / "Dockerfile"]:
+    paths += [ROOT / "crosswind" / "_log.py", ROOT / "crosswind" / "_polling.py"]
+    for path in [*paths, ROOT / "compose" / "Dockerfile"]:
         digest.update(f"{path.relative_to(ROOT)}\0{path.stat().st_size}\0".encode())
         digest.update(path.read_bytes())
     return digest.hexdigest()

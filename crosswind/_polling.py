@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from crosswind._log import waiting_for
+
 T = TypeVar("T")
 
 
@@ -14,13 +16,20 @@ async def until(
     within_s: float,
     every_s: float,
     is_done: Callable[[T], object] = bool,
+    *,
+    what: str = "a condition",
 ) -> T:
-    """Ask until an answer is done, or the time is up by the running loop's clock. Return the last answer."""
+    """Call `ask` until `is_done` accepts its answer, or the time is up. Return the last answer.
+
+    The time is that of the running loop, so that it is virtual in the simulator.
+    what: what is waited for, for the log
+    """
     now_s = asyncio.get_running_loop().time
     deadline_s = now_s() + within_s
-    while True:
-        asked = ask()
-        answer: T = await asked if isinstance(asked, Awaitable) else asked
-        if is_done(answer) or now_s() >= deadline_s:
-            return answer
-        await asyncio.sleep(every_s)
+    with waiting_for(what):
+        while True:
+            result = ask()
+            answer: T = await result if isinstance(result, Awaitable) else result
+            if is_done(answer) or now_s() >= deadline_s:
+                return answer
+            await asyncio.sleep(every_s)

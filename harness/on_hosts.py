@@ -22,6 +22,8 @@ from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.netns.hosts.client_host import command
 from crosswind.harness.defaults import FLAGS, SESSION
+from crosswind.harness.hang_report import answering_sigquit, output_for_child, passing_sigquit_to
+from crosswind.harness.log import received_from_child, sent_to_parent
 
 T = TypeVar("T")
 SAVED_WITHIN_S = 60.0
@@ -31,11 +33,17 @@ def call(function: Callable[[], T]) -> T:
     """Call a copy of the function in a process on the clients' host. Return its result, or raise its exception."""
     __tracebackhide__ = True
     files = {name: file for name, module in [*sys.modules.items()] if (file := _file_of(module))}
-    with TemporaryFile() as request, TemporaryFile() as answer, TemporaryFile() as report:
+    with (
+        TemporaryFile() as request,
+        TemporaryFile() as answer,
+        TemporaryFile() as report,
+        received_from_child() as log_fd,
+        output_for_child() as terminal_fd,
+    ):
         pickle.dump((sys.path, sys.argv, sys.orig_argv, files, FLAGS, SESSION), request)
         cloudpickle.dump(function, request)
         request.seek(0)
-        passed = [request.fileno(), answer.fileno()]
+        passed = [request.fileno(), answer.fileno(), log_fd, terminal_fd]
         program = child_command(__name__, *passed, report_fd=report.fileno())
         code = execute(program, os.environ, pass_fds=[*passed, report.fileno()])
         raise_reported(report.fileno())
@@ -54,7 +62,8 @@ def execute(program: Sequence[str], env: Mapping[str, str], **how: Any) -> int:
         command(program), env=python_env(env), stdin=subprocess.DEVNULL, start_new_session=True, **how
     ) as process:
         try:
-            return process.wait()
+            with answering_sigquit(), passing_sigquit_to(process.pid):
+                return process.wait()
         except BaseException:
             process.send_signal(signal.SIGINT)
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -120,4 +129,6 @@ def _main(request: IO[bytes], answer: IO[bytes]) -> None:
 
 
 if __name__ == "__main__":
-    _main(os.fdopen(int(sys.argv[1]), "rb"), os.fdopen(int(sys.argv[2]), "wb"))
+    _request_fd, _answer_fd, _log_fd, _terminal_fd = map(int, sys.argv[1:])
+    with sent_to_parent(_log_fd), answering_sigquit(_terminal_fd):
+        _main(os.fdopen(_request_fd, "rb"), os.fdopen(_answer_fd, "wb"))

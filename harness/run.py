@@ -14,15 +14,18 @@ from pathlib import Path
 from typing import Any
 
 from crosswind._bugs import FAILED_CHECKER, InternalError
+from crosswind._log import log, waiting_for
 from crosswind.checkers.history import History, HistoryError
 from crosswind.checkers.verdict import Validity, Verdict, worst
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.scratch import leave
 from crosswind.harness.blame import internal_errors_named, is_deliberate, is_internal
 from crosswind.harness.commands import pasteable
+from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.judging.follower import Follower
 from crosswind.harness.judging.judge import judge
 from crosswind.harness.judging.own_checks import own_checks, with_own_verdicts
+from crosswind.harness.log import kept_in
 from crosswind.harness.planning.network import HOSTS, PROXIES, has_own_host
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.trial import Progress, Trial, system_under_test
@@ -157,15 +160,17 @@ def run_and_report(
     """Run a plan in this process, save and judge the run, and write its report."""
     __tracebackhide__ = True
     directory = RunDirectory.create(runs, plan.id)
-    run = _Run(plan, directory, show, schedule)
-    began_ns = time.monotonic_ns()
-    crash = _drive(run.trial, directory.path / "nodes", tuning)
-    with _interrupt_deferred(crash):
-        with contextlib.closing(run.follower):
-            with run.saving():
-                run.save(crash)
-            judged, counts = _judge(run, crash)
-        run.publish(judged, runs)
+    with answering_sigquit(), kept_in(directory.path):
+        log.info("run %s, in %s", plan.id, directory.path)
+        run = _Run(plan, directory, show, schedule)
+        began_ns = time.monotonic_ns()
+        crash = _drive(run.trial, directory.path / "nodes", tuning)
+        with _interrupt_deferred(crash):
+            with contextlib.closing(run.follower), waiting_for("the run to be saved and judged"):
+                with run.saving():
+                    run.save(crash)
+                judged, counts = _judge(run, crash)
+            run.publish(judged, runs)
     if judged.validity is not Validity.NO:
         _raise_internal(crash, judged, run.trial)
     if crash is not None:

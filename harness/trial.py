@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol, TypeVar, cast
 
+from crosswind._log import log, waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.clusters.errors import ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
@@ -240,7 +241,8 @@ class Trial:
     async def run(self, cluster: Cluster, logs: Path | None) -> None:
         """Run the trial from the cluster's start to its end. logs: where the nodes' logs go; None: nowhere"""
         try:
-            await cluster.start()
+            with waiting_for("the cluster to start"):
+                await cluster.start()
             async with self._background(cluster) as watch, asyncio.TaskGroup() as group:
                 failing = group.create_task(self._fail_with(cluster))
                 load = self._load(cluster)
@@ -284,7 +286,8 @@ class Trial:
         await phases.begin()
         self.enter("load")
         try:
-            await self._load_and_faults(cluster, load, harm)
+            with waiting_for("the load and the faults to end"):
+                await self._load_and_faults(cluster, load, harm)
         finally:
             self.enter("heal")
             if not self.abandoned:
@@ -294,13 +297,17 @@ class Trial:
         if "stopped_early" in self.facts and not harm.stuck:
             await phases.after_step()
         self.facts["still_harmed"] = list(await cluster.still_harmed())
-        recovered = self.facts["recovered"] = await load.recover(self._recovery_deadline_s)
+        with waiting_for("a write to succeed after the faults"):
+            recovered = await load.recover(self._recovery_deadline_s)
+        self.facts["recovered"] = recovered
         self.facts |= await phases.after_heal(self.facts["phases"]["heal"], recovered=recovered)
         if recovered:
             self.enter("recovered")
-            self.facts |= await phases.catch_up()
+            with waiting_for("the nodes to catch up"):
+                self.facts |= await phases.catch_up()
             self.enter("final")
-        self.facts |= await phases.end(recovered=recovered)
+        with waiting_for("the final reads"):
+            self.facts |= await phases.end(recovered=recovered)
 
     def _injector(self, cluster: Cluster, phases: Phases) -> Injector:
         if self.plan.back_to_back:
@@ -411,7 +418,8 @@ class Trial:
             shutil.rmtree(str(logs), ignore_errors=True)
             raise
         finally:
-            await cluster.stop()
+            with waiting_for("the cluster to stop"):
+                await cluster.stop()
             self._note_nodes(cluster)
 
     def note_end(self, logs: Path) -> None:
@@ -426,5 +434,6 @@ class Trial:
         self.facts["loop_lagged"] = self.facts["loop_lag_ns"] > LOOP_LAG_FLAG_NS
 
     def enter(self, name: str) -> None:
+        log.info("phase: %s", name)
         self.facts["phases"][name] = self.clock.now_ns()
         self._progress.phase = name

@@ -9,6 +9,7 @@ import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from crosswind._log import log_command, waiting_for
 from crosswind.clusters.errors import ClusterError
 
 # Creating containers usually takes some seconds.
@@ -30,6 +31,7 @@ async def run(
     keep_fds: Sequence[int] = (),
 ) -> None:
     within_s = within_s or ANSWERS_WITHIN_S
+    log_command("compose", command(files, arguments))
     process = await asyncio.create_subprocess_exec(
         *command(files, arguments),
         env={**os.environ, **env},
@@ -40,7 +42,8 @@ async def run(
     )
     try:
         async with asyncio.timeout(within_s):
-            _, errors = await process.communicate()
+            with waiting_for(f"docker compose {' '.join(arguments)}"):
+                _, errors = await process.communicate()
     except TimeoutError:
         raise ClusterError(
             f"`docker compose {' '.join(arguments)}` did not end within {within_s:g} s; if"

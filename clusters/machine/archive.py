@@ -12,6 +12,7 @@ from crosswind.clusters.errors import ClusterError
 
 # {package: the files that the shaper needs of it}
 SHAPER_SOURCES: Mapping[str, Sequence[str]] = {
+    "crosswind": ("_log.py",),
     "crosswind.clusters": ("errors.py", "machine/pipe.py", "netns/ends.py", "netns/shaper/*.py"),
     "pyroute2": ("[!_]*.py", "*/**/*.py"),
 }

@@ -13,6 +13,7 @@ import traceback
 from collections.abc import Awaitable, Callable
 from typing import Any
 
+from crosswind._log import log_command
 from crosswind.clusters.errors import ClusterError, HelperFailed
 
 LINE_BYTES = 2**22
@@ -65,6 +66,8 @@ class Pipe:
         number = self._asked
         answer = self._waiting[number] = asyncio.get_running_loop().create_future()
         request = {"id": number, "verb": verb, **arguments}
+        if "argv" in arguments:  # Every request that starts a process has its command line there.
+            log_command(arguments.get("name", self._who), arguments["argv"])
         try:
             self._process.stdin.write(json.dumps(request).encode() + b"\n")
             async with asyncio.timeout(timeout_s):

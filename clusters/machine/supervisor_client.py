@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from crosswind._log import log_command
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine import crashes
 from crosswind.clusters.machine.pipe import LINE_BYTES, Pipe
@@ -60,12 +61,12 @@ class Supervision:
         project:  a Docker Compose project that the supervisor removes if this process exits without calling `close`
         keep_fds: file descriptors that stay open as long as the supervisor runs, such as the lock of a lease
         """
+        command = [sys.executable, "-m", "crosswind.clusters.supervisor"]
+        if project is not None:
+            command += ["--project", project]
         with log.open("ab") as errors:
             process = await asyncio.create_subprocess_exec(
-                sys.executable,
-                "-m",
-                "crosswind.clusters.supervisor",
-                *(["--project", project] if project is not None else []),
+                *command,
                 stdin=asyncio.subprocess.PIPE,
                 stdout=asyncio.subprocess.PIPE,
                 stderr=errors,
@@ -75,6 +76,7 @@ class Supervision:
                 env=python_env(os.environ),
                 cwd=log.parent,
             )
+        log_command("supervisor", command)
         return cls(process, log, on_exit, on_end)
 
     async def ask(self, verb: str, *, timeout_s: float = 10.0, **arguments: Any) -> Any:

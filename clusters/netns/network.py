@@ -115,7 +115,13 @@ class Links(ABC):
         def are_seen(facts: Facts) -> bool:
             return all(any(counts[PROOFS[fault]] for counts in facts.values()) for fault in faults)
 
-        return await until(lambda: self.counts(links, faults), self.seen_within_s, POLL_S, are_seen)
+        return await until(
+            lambda: self.counts(links, faults),
+            self.seen_within_s,
+            POLL_S,
+            are_seen,
+            what="packets that meet the fault",
+        )
 
     async def reset(self, links: Sequence[Pair]) -> Facts:
         """Reset the TCP connections of each link (a, b) in b's namespace. Return the number of resets for each link.

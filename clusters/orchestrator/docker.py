@@ -238,7 +238,13 @@ class DockerCluster(Observed, HasDisks):
         def are_held(facts: Facts) -> bool:
             return all(facts[f"{a}->{b}"]["held_bytes"] for a, b in links)
 
-        return await until(lambda: self.link_evidence(links), SEEN_WITHIN_S, POLL_S, are_held)
+        return await until(
+            lambda: self.link_evidence(links),
+            SEEN_WITHIN_S,
+            POLL_S,
+            are_held,
+            what="packets that meet the cut links",
+        )
 
     async def mend(self, links: Sequence[Pair]) -> Facts:
         facts = await self.link_evidence(links)

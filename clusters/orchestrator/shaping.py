@@ -80,7 +80,13 @@ class Shaping:
         def are_seen(facts: Facts) -> bool:
             return all(any(counts[kind] for counts in facts.values()) for kind in kinds)
 
-        return await until(lambda: self._counted(links, next(iter(how))), SEEN_WITHIN_S, POLL_S, are_seen)
+        return await until(
+            lambda: self._counted(links, next(iter(how))),
+            SEEN_WITHIN_S,
+            POLL_S,
+            are_seen,
+            what="packets that meet the fault",
+        )
 
     async def unshape(self, links: Sequence[Pair], which: Sequence[str]) -> Facts:
         """End the packet faults in `which`, and return their counters as `shape` does. Idempotent."""
@@ -120,7 +126,11 @@ class Shaping:
         before = await self._held_ms(both)
         await change
         after: dict[Pair, float | None] = await until(
-            lambda: self._held_ms(both), SEEN_WITHIN_S, POLL_S, lambda ms: None not in ms.values()
+            lambda: self._held_ms(both),
+            SEEN_WITHIN_S,
+            POLL_S,
+            lambda ms: None not in ms.values(),
+            what="delayed packets",
         )
         return {
             f"{a}->{b}": {

@@ -141,7 +141,12 @@ class Network:
                 link.delayed_requests = 0
             link.request_delays.append((share, max_s))
         if wait:
-            await until(lambda: any(link.delayed_requests for link in links), self.seen_within_s, 0.01)
+            await until(
+                lambda: any(link.delayed_requests for link in links),
+                self.seen_within_s,
+                0.01,
+                what="a delayed request",
+            )
         return {link.name: {"delayed_requests": link.delayed_requests} for link in links}
 
     async def undelay_requests(self, pairs: Sequence[Pair]) -> dict[str, Any]:

@@ -15,6 +15,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from crosswind._log import waiting_for
 from crosswind._polling import until
 from crosswind.clusters import elections
 from crosswind.clusters.errors import ClusterError
@@ -198,7 +199,9 @@ class Described(ABC):
 
         if self.description.recover:
             await self._until(
-                partial(recovered, self.description.recover), lambda: "`recover` does not succeed"
+                partial(recovered, self.description.recover),
+                lambda: "`recover` does not succeed",
+                what="`recover` to succeed",
             )
 
     async def _end_user_code(self, *, has_run: bool = True) -> None:
@@ -235,11 +238,13 @@ class Described(ABC):
             return len(self._terms) <= 1
 
         if self.has_leader:
-            await self._until(is_led, lambda: f"no node leads{refused or self._trouble}")
+            await self._until(is_led, lambda: f"no node leads{refused or self._trouble}", what="a leader")
         if not prepared:
-            await self._until(self._prepare, lambda: "`prepare` does not succeed")
+            await self._until(
+                self._prepare, lambda: "`prepare` does not succeed", what="`prepare` to succeed"
+            )
         if self.has_leader:
-            is_alone: bool = await until(has_one_leader, SETTLES_WITHIN_S, POLL_S)
+            is_alone: bool = await until(has_one_leader, SETTLES_WITHIN_S, POLL_S, what="a single leader")
             self._sharded = not is_alone
         self._first_leaders = set(self._terms)
         self._routes = ClientRoutes(self._dialled())
@@ -274,7 +279,7 @@ class Described(ABC):
         if (settled := self.description.settled) is None:
             return ""
         within_s, last = 4 * self.options.catch_up_s, ""
-        with contextlib.suppress(TimeoutError):
+        with waiting_for("`settled` to be true"), contextlib.suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while True:
                     try:
@@ -394,7 +399,14 @@ class Described(ABC):
             await self._calls.call(self.description.prepare, self._as_peers())
         return True
 
-    async def _until(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
+    async def _until(
+        self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str], *, what: str
+    ) -> None:
+        """Call `ask` until it returns a true value, as `_retry` does. what: what is waited for, for the log"""
+        with waiting_for(what):
+            await self._retry(ask, otherwise)
+
+    async def _retry(self, ask: Callable[[], Awaitable[Any]], otherwise: Callable[[], str]) -> None:
         """Call `ask` until it returns a true value.
 
         Most exceptions are retried, since a starting system may fail in any way. After `start_s` seconds, this

@@ -45,7 +45,9 @@ class HasPoints(Described, HasDisks):
                 return bool(ended) or await self._ready(self._direct[name])
 
             try:
-                await self._until(is_decided, lambda: f"{name} is not ready")
+                await self._until(
+                    is_decided, lambda: f"{name} is not ready", what=f"{name} to be ready, or to exit"
+                )
             except ClusterError as error:
                 return str(error)
             return ended.get(name, "")

@@ -106,7 +106,7 @@ class Members(Roles):
             lacking = [name not in listed for listed in lists.values()]
             return agreement.is_over(lists, has_begun=any(lacking), is_complete=all(lacking))
 
-        await self._until(is_out, lambda: f"{name} is still a member")
+        await self._until(is_out, lambda: f"{name} is still a member", what=f"{name} to leave the cluster")
         gone = await self._ask("kill", names=[name])
         return {name: gone[name] | {"refused": refused, "before": before} | agreement.facts(name, "removed")}
 
@@ -137,7 +137,11 @@ class Members(Roles):
             return agreement.is_over(lists, has_begun=name in lists.get(name, ()), is_complete=is_complete)
 
         try:
-            await self._until(is_in, lambda: f"{name} does not become a member{self._log(name)}")
+            await self._until(
+                is_in,
+                lambda: f"{name} does not become a member{self._log(name)}",
+                what=f"{name} to become a member",
+            )
         except ClusterError:
             lists = {
                 it: listed
@@ -164,7 +168,7 @@ class Members(Roles):
         def agree(lists: Mapping[str, list[str]]) -> bool:
             return all(it in lists and lists[it] == lists[asked[0]] for it in asked)
 
-        said = await until(self._members, within_s, POLL_S, agree)
+        said = await until(self._members, within_s, POLL_S, agree, what="the nodes to agree on their members")
         lists = {it: said.get(it) for it in asked}
         return {"members": lists, "for_s": within_s, "time_ns": HostClock().now_ns()}
 

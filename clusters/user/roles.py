@@ -67,7 +67,11 @@ class Roles(Described, Supervised):
             await (self._reach(role) if role in self.external else self.start_nodes(names))
             if (part := self.description.parts.get(role)) and part.prepare:
                 failed = f"`prepare` of role {role} does not succeed"
-                await self._until(partial(self._prepare_role, role, part.prepare), partial(str, failed))
+                await self._until(
+                    partial(self._prepare_role, role, part.prepare),
+                    partial(str, failed),
+                    what=f"`prepare` of {role} to succeed",
+                )
 
     async def _reach(self, name: str) -> None:
         node = self._direct[name]
@@ -274,7 +278,9 @@ class Roles(Described, Supervised):
 
         text = self._of_node[name].ready
         wanted = f": its output lacks {text!r}" if isinstance(text, str) else ""
-        await self._until(ready, lambda: f"{name} is not ready{wanted}{self._log(name)}")
+        await self._until(
+            ready, lambda: f"{name} is not ready{wanted}{self._log(name)}", what=f"{name} to be ready"
+        )
         self._was_ready.add(name)
 
     async def _spawn(self, name: str, argv: Sequence[str], env: dict[str, str]) -> Facts:

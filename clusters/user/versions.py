@@ -105,7 +105,9 @@ class Versions(Roles):
         if self._of_node[node].version_of is not None:
             within_s = self.options.catch_up_s if wait else 0.0
             ask: Callable[[], Awaitable[str | None]] = partial(self._reported, node)
-            reported = await until(ask, within_s, POLL_S, lambda it: it is not None)
+            reported = await until(
+                ask, within_s, POLL_S, lambda it: it is not None, what="a node to report its version"
+            )
         code = await self._ask("programs", timeout_s=60.0, name=node)
         return {"code": code[node], "reported": reported}
 

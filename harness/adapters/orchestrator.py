@@ -198,15 +198,22 @@ class _Phases:
         self._cluster, self._load, self._watch = cluster, load, watch
 
     async def begin(self) -> None:
-        await until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S, _POLL_S)
-        await until(lambda: self._workers_online(0), WORKERS_DEADLINE_S, _POLL_S)
+        await until(lambda: self._watch.leader is not None, LEADER_DEADLINE_S, _POLL_S, what="a leader")
+        await until(
+            lambda: self._workers_online(0), WORKERS_DEADLINE_S, _POLL_S, what="the workers to register"
+        )
 
     async def after_step(self) -> None: ...
 
     async def after_heal(self, began_ns: int, *, recovered: bool) -> RunFacts:
         if not recovered:
             return {}
-        online = await until(lambda: self._workers_online(began_ns), WORKERS_DEADLINE_S, _POLL_S)
+        online = await until(
+            lambda: self._workers_online(began_ns),
+            WORKERS_DEADLINE_S,
+            _POLL_S,
+            what="the workers to come back",
+        )
         return {"workers_online": online}
 
     async def catch_up(self) -> RunFacts:
@@ -221,7 +228,7 @@ class _Phases:
             return {}
         applied_s = now_s() + APPLIED_WITHIN_S
         wanted, answered = await self._load.final_reads(FINAL_READS_DEADLINE_S)
-        settled = await until(self._settled, SETTLE_DEADLINE_S, _POLL_S)
+        settled = await until(self._settled, SETTLE_DEADLINE_S, _POLL_S, what="all nodes to catch up")
         await asyncio.sleep(max(0.0, applied_s - now_s()))
         await self._watch.ask_for_workers()
         return {"final_reads": {"wanted": wanted, "answered": answered}, "settled": settled}

@@ -8,7 +8,7 @@ from __future__ import annotations
 import argparse
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from importlib import import_module
 from itertools import groupby
@@ -176,6 +176,7 @@ def _run(words: list[str]) -> int:
     from crosswind.clusters.errors import ClusterError, HelperFailed
     from crosswind.harness.cli.hiding import secrets_hidden
     from crosswind.harness.errors import ExecutorError, PlanError
+    from crosswind.harness.hang_report import answering_sigquit
     from crosswind.reports.secrets import hide
     from crosswind.reports.stored.record import RecordError
 
@@ -184,7 +185,11 @@ def _run(words: list[str]) -> int:
     except SystemExit as stop:  # argparse has printed the error
         return EXIT_BAD_INPUT if stop.code else 0
     try:
-        with nullcontext() if vars(options).get("format") == "json" else secrets_hidden():
+        with (
+            _log_shown(options.verbosity),
+            answering_sigquit(),
+            nullcontext() if vars(options).get("format") == "json" else secrets_hidden(),
+        ):
             return int(options.act(options))
     except HelperFailed:
         raise
@@ -193,6 +198,15 @@ def _run(words: list[str]) -> int:
         return 1 if isinstance(error, AssertionError) else EXIT_BAD_INPUT  # 1: a violation that was not saved
     except BrokenPipeError:
         return 0
+
+
+def _log_shown(verbosity: int) -> AbstractContextManager[None]:
+    """Print the log on stderr if -v was given. Without it, a short command need not import `logging`."""
+    if verbosity == 0:
+        return nullcontext()
+    from crosswind.harness.log import shown_on
+
+    return shown_on(sys.stderr, verbosity)
 
 
 def _options(words: list[str]) -> argparse.Namespace:
@@ -229,8 +243,25 @@ def _parser(asked: str) -> argparse.ArgumentParser:
         if command.name == asked:
             module = import_module(command.module)
             getattr(module, command.add)(verb)
-            verb.set_defaults(act=getattr(module, command.run))
+            verb.set_defaults(act=getattr(module, command.run), verbosity=0)
+            _add_verbose_flag(verb)
     return parser
+
+
+def _add_verbose_flag(parser: argparse.ArgumentParser) -> None:
+    """Add -v to a command, and to its own subcommands, such as `fault kill`."""
+    parser.add_argument(
+        "-v",
+        "--verbose",
+        dest="verbosity",
+        action="count",
+        default=argparse.SUPPRESS,  # Otherwise a subcommand would forget a -v that stands before its name.
+        help="log phases, faults and processes to stderr; -vv also logs each wait",
+    )
+    for action in parser._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            for subcommand in set(action.choices.values()):
+                _add_verbose_flag(subcommand)
 
 
 def _overview() -> Iterator[str]:

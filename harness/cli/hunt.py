@@ -30,6 +30,7 @@ from crosswind.harness.hunt.job import carry_out
 from crosswind.harness.hunt.known import apply_known
 from crosswind.harness.hunt.sources import Sources, collect
 from crosswind.harness.hunt.space import OF_THE_ORCHESTRATOR, Space
+from crosswind.harness.log import kept_in
 from crosswind.harness.planning.network import machines_of_session
 from crosswind.harness.search.executors import on_dask, threads
 from crosswind.harness.search.loop import drive
@@ -157,6 +158,7 @@ def _hunt(flags: argparse.Namespace, publish: Callable[[SearchResult], None]) ->
             )
         directory = flags.resume or RunDirectory.create(HUNTS, f"{space.system.name}-s{options.seed}").path
         journal = stack.enter_context(contextlib.closing(Journal(directory.resolve())))
+        stack.enter_context(kept_in(journal.directory))
         journal.append(options)
         resumed = f", resumed after {count(len(earlier), 'run')}" if flags.resume else ""
         print(

@@ -9,6 +9,7 @@ from typing import NoReturn
 
 from crosswind._bugs import EXIT_INTERNAL
 from crosswind.checkers.cli import EXIT_BAD_INPUT, OptionError
+from crosswind.harness.log import VERBOSITY_VARIABLE
 from crosswind.harness.plugin.options import GROUPS, OPTIONS, RUNS_FLAG, in_group
 
 # {pytest's exit code: ours} for an interrupt, an internal error, bad input, and no run at all
@@ -50,4 +51,6 @@ def run(options: argparse.Namespace) -> NoReturn:
     for option in OPTIONS:
         for value in getattr(options, option.dest) or ():
             words.append(option.long_flag if option.switch else f"{option.long_flag}={value}")
+    if options.verbosity:
+        os.environ[VERBOSITY_VARIABLE] = str(options.verbosity)
     os.execv(sys.executable, [sys.executable, "-P", "-c", _PYTEST, *words, *options.others])

@@ -17,10 +17,13 @@ import msgspec
 from msgspec import Struct
 
 from crosswind._bugs import child_command, raise_reported
+from crosswind._log import waiting_for
 from crosswind.clusters.machine.scratch import MEMORY
 from crosswind.clusters.machine.supervisor_client import python_env
 from crosswind.clusters.netns.hosts import client_host
+from crosswind.harness.hang_report import output_for_child, passing_sigquit_to
 from crosswind.harness.hunt.sources import Sources
+from crosswind.harness.log import received_from_child
 from crosswind.harness.search.executors import is_abandoned
 from crosswind.reports import words
 from crosswind.reports.hunt.journal import Attempt, Options, Outcome
@@ -67,20 +70,26 @@ def carry_out(job: Job) -> Answer:
         TemporaryFile() as archive,
         TemporaryFile() as output,
         TemporaryFile() as report,
+        received_from_child() as log_fd,
+        output_for_child() as terminal_fd,
     ):
         request.write(msgspec.msgpack.encode(job))
         request.seek(0)
-        passed = request.fileno(), reply.fileno(), archive.fileno()
+        passed = request.fileno(), reply.fileno(), archive.fileno(), log_fd, terminal_fd
         program = child_command("crosswind.harness.hunt.runner", *passed, report_fd=report.fileno())
-        with subprocess.Popen(
-            client_host.command(program, as_child=False) if job.among_hosts else program,
-            env=python_env(os.environ),
-            stdin=subprocess.PIPE,  # the runner ends when this pipe closes
-            stdout=output,
-            stderr=output,
-            pass_fds=(*passed, report.fileno()),
-            start_new_session=True,
-        ) as process:
+        with (
+            subprocess.Popen(
+                client_host.command(program, as_child=False) if job.among_hosts else program,
+                env=python_env(os.environ),
+                stdin=subprocess.PIPE,  # the runner ends when this pipe closes
+                stdout=output,
+                stderr=output,
+                pass_fds=(*passed, report.fileno()),
+                start_new_session=True,
+            ) as process,
+            waiting_for(f"run {job.attempt.number} to end"),
+            passing_sigquit_to(process.pid),
+        ):
             in_time = _wait(process, began_s + job.within_s)
             is_stuck = not in_time and not _interrupt(process)
         for file in (reply, archive):

@@ -24,11 +24,13 @@ from crosswind.checkers.verdict import Validity
 from crosswind.clusters.errors import ClusterError, ClusterFailed
 from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.errors import PlanError, RehearsalError, SharedDataError
+from crosswind.harness.hang_report import answering_sigquit
 from crosswind.harness.hunt.follow_up import AGAIN, folded, steps_of, write_again
 from crosswind.harness.hunt.job import GRACE_S, Answer, Job
 from crosswind.harness.hunt.known import record_failures
 from crosswind.harness.hunt.space import CALM, plan_of
 from crosswind.harness.hunt.stalls import may_be_stall, stall_s
+from crosswind.harness.log import sent_to_parent
 from crosswind.harness.run import UnsavedViolationError, again, only_time_undecided
 from crosswind.nemesis.pairs import Pair
 from crosswind.reports import words
@@ -204,4 +206,6 @@ def _main(request_fd: int, reply_fd: int, archive_fd: int) -> None:
 
 
 if __name__ == "__main__":
-    _main(*map(int, sys.argv[1:]))
+    *_job_fds, _log_fd, _terminal_fd = map(int, sys.argv[1:])
+    with sent_to_parent(_log_fd), answering_sigquit(_terminal_fd):
+        _main(*_job_fds)

@@ -339,7 +339,12 @@ class BackToBack(Injector):
         if self._has_background and self._away and follows.on == OTHERS and declared(fault).restarts:
             # A checkpoint must keep what a node still owes to the one that is away.
             self.next_to_restart = [node] if node else among
-            await until(lambda: not self.next_to_restart, SLACK_S, POLL_S)
+            await until(
+                lambda: not self.next_to_restart,
+                SLACK_S,
+                POLL_S,
+                what="maintenance on the node that restarts next",
+            )
             self.next_to_restart = ()
         async with self._active(turn, approach_s, node, leads=leads):
             pass
@@ -366,7 +371,9 @@ class BackToBack(Injector):
         def is_hindered() -> bool:
             return self._acting is not None and now_s() - self._acting[0] > limits_s[self._acting[1]]
 
-        await until(lambda: second.done() or is_hindered(), math.inf, POLL_S)
+        await until(
+            lambda: second.done() or is_hindered(), math.inf, POLL_S, what="the second fault of a pair"
+        )
 
     @contextlib.asynccontextmanager
     async def _active(
@@ -430,7 +437,7 @@ class BackToBack(Injector):
             self._recorder.rush()
             return self._recorder.commits >= enough
 
-        await until(is_reached, RUN_UP_WITHIN_S, POLL_S)
+        await until(is_reached, RUN_UP_WITHIN_S, POLL_S, what="a series of commits")
 
     @contextlib.contextmanager
     def _timed(self, action: str) -> Iterator[None]:
@@ -462,7 +469,12 @@ class BackToBack(Injector):
         if not hit:
             counts = self._recorder.counts
             enough = counts["ok"] + EXPOSED
-            await until(lambda: counts["ok"] >= enough, min(most_s, EXPOSED_WITHIN_S), POLL_S)
+            await until(
+                lambda: counts["ok"] >= enough,
+                min(most_s, EXPOSED_WITHIN_S),
+                POLL_S,
+                what="operations that succeed under the fault",
+            )
         elif self._has_replicas and _leaves_enough(self._away, self._cluster.roles):
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(most_s, self._patience_s)):

@@ -81,7 +81,7 @@ class Background:
             is_time = now_s() >= due_s or bool(self._injector.next_to_restart)
             return stop.is_set() or (is_time and serves and not self._injector.needs_quiet)
 
-        await until(is_due, float("inf"), POLL_S)
+        await until(is_due, float("inf"), POLL_S, what="the next maintenance to be due")
 
     async def _act(self, name: str, node: str = "") -> bool:
         options = {"action": name, "pick": draw_pick(self._rng), "seed": self._rng.randrange(2**32)}

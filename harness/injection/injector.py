@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
+from crosswind._log import log, waiting_for
 from crosswind.checkers.run_facts import RunFacts
 from crosswind.harness.clients.recorder import Recorder
 from crosswind.harness.clock import now_s
@@ -275,13 +276,15 @@ class Injector:
             self._open[step.number] = step
         else:
             in_force(self._cluster).end_span(step.number)
+        log.info("fault #%d: %s %s %s", step.number, step.action, step.nemesis, step.target)
         self._recorder.nemesis("invoke", step.nemesis, said)
         due = self._due()
         failed = None
         try:
             if hindered:
                 raise TimeoutError(hindered)
-            evidence: Evidence = await act(self._cluster, self._aimed_step(step))
+            with waiting_for(f"fault #{step.number} ({step.nemesis}) to {step.action}"):
+                evidence: Evidence = await act(self._cluster, self._aimed_step(step))
             if step.action == "inject":
                 self._injected[step.number] = evidence
         except Exception as error:
@@ -303,6 +306,7 @@ class Injector:
             self._count_delay(due)
         if step.action == "heal" and step.number in self._failed:  # the heal's evidence is the final one
             evidence = replace(evidence, took_effect=False, summary=self._failed[step.number])
+        log.info("fault #%d: %s", step.number, evidence.summary)
         self._recorder.nemesis(
             "info",
             step.nemesis,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
 import traceback
@@ -18,6 +19,8 @@ from crosswind.clusters.machine.scratch import temporary
 from crosswind.harness.blame import internal_errors_named
 from crosswind.harness.defaults import MARK, draw_seed
 from crosswind.harness.errors import PlanError, RehearsalError
+from crosswind.harness.hang_report import answering_sigquit
+from crosswind.harness.log import VERBOSITY_VARIABLE, shown_on
 from crosswind.harness.planning.plan import Plan
 from crosswind.harness.plugin.last_failed import failed_before, remember_failed
 from crosswind.harness.plugin.live import Board, Publisher
@@ -57,6 +60,18 @@ class RunSession:
         self._has_internal_error = self._has_violation = False
         config.addinivalue_line("markers", f"{MARK}: a run of a workload against a cluster under faults")
         self._select()
+        self._log_to_terminal()
+
+    def _log_to_terminal(self) -> None:
+        """Let the answer to SIGQUIT, and the log of `crosswind run -v`, pass pytest's capture of stderr."""
+        resources = contextlib.ExitStack()
+        self._config.add_cleanup(resources.close)
+        # pytest captures nothing while it configures plugins, so file descriptor 2 is still the real stderr.
+        terminal = resources.enter_context(os.fdopen(os.dup(2), "w", errors="backslashreplace"))
+        resources.enter_context(answering_sigquit(terminal.fileno()))
+        verbosity = os.environ.get(VERBOSITY_VARIABLE, "")
+        if verbosity.isdecimal() and int(verbosity) > 0:
+            resources.enter_context(shown_on(terminal, int(verbosity)))
 
     def _plans(self) -> list[Plan]:
         if not self._repeats:

@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any
 
+from crosswind._log import waiting_for
 from crosswind.clusters.user.clients.client import describe
 from crosswind.harness.errors import PlanError
 from crosswind.harness.scripted.errors import Crashed, NoEffect, NotInTime, seconds
@@ -40,10 +41,11 @@ class Waiting:
     def run(self) -> Any:
         """Repeat the check, and return its last result. For an async check, return an awaitable instead."""
         __tracebackhide__ = True
-        while not inspect.isawaitable(answer := self._ask()):
-            if self._is_over(answer):
-                return answer
-            time.sleep(self._pause_s())
+        with waiting_for(f"the check at {self._place}"):
+            while not inspect.isawaitable(answer := self._ask()):
+                if self._is_over(answer):
+                    return answer
+                time.sleep(self._pause_s())
         if self._session:
             self._session.unused[self] = "an async check never ran; write `await` before eventually or stays"
         return self._run_async(answer)
@@ -52,13 +54,14 @@ class Waiting:
         __tracebackhide__ = True
         if self._session:
             del self._session.unused[self]
-        while True:
-            if inspect.isawaitable(answer):
-                answer = await self._awaited(answer)
-            if self._is_over(answer):
-                return answer
-            await asyncio.sleep(self._pause_s())
-            answer = self._ask()
+        with waiting_for(f"the check at {self._place}"):
+            while True:
+                if inspect.isawaitable(answer):
+                    answer = await self._awaited(answer)
+                if self._is_over(answer):
+                    return answer
+                await asyncio.sleep(self._pause_s())
+                answer = self._ask()
 
     def _ask(self) -> Any:
         __tracebackhide__ = True

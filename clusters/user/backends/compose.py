@@ -300,7 +300,7 @@ class ComposeCluster(HasNetwork, Described, HasDisks):
             return await self._ready(self._direct[node])
 
         try:
-            await self._until(ready, lambda: f"{node} is not ready")
+            await self._until(ready, lambda: f"{node} is not ready", what=f"{node} to be ready")
         except ClusterError as error:
             raise ClusterError(f"{error}{await up.engine.last_lines(container)}") from None
 

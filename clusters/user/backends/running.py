@@ -194,7 +194,11 @@ class RunningCluster(Described):
         }
 
     async def _until_ready(self, name: str) -> None:
-        await self._until(lambda: self._ready(self._direct[name]), lambda: f"{name} is not ready")
+        await self._until(
+            lambda: self._ready(self._direct[name]),
+            lambda: f"{name} is not ready",
+            what=f"{name} to be ready",
+        )
 
 
 class _EmptyQueue:

@@ -201,7 +201,11 @@ class StackCluster(SystemCluster):
             return not code
 
         remedy = f'; if it keeps running, say services = {{"{self._services[name].name}": "worker"}}'
-        await self._until(has_succeeded, lambda: f"{name} has not run to its end{remedy}{self._log(name)}")
+        await self._until(
+            has_succeeded,
+            lambda: f"{name} has not run to its end{remedy}{self._log(name)}",
+            what=f"{name} to run to its end",
+        )
 
     async def stop(self) -> None:
         """Remove the containers and volumes. Keep the holder containers only if they can be reused. Idempotent."""
@@ -418,7 +422,7 @@ class StackCluster(SystemCluster):
             running = (await self._ask("running"))["names"]
             return all(name in running or life.done() for name, life in self._lives.items())
 
-        _: bool = await until(are_heard, NEWS_S, POLL_S / 5)
+        _: bool = await until(are_heard, NEWS_S, POLL_S / 5, what="the engine's reports of exits")
 
     async def kill(self, nodes: Sequence[str], *, lose_unsynced: bool) -> Facts:
         await self._take_down(nodes)

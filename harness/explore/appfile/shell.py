@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO
 
+from crosswind._log import log, log_command, waiting_for
 from crosswind.clusters.confinement.folders import below, entries
 from crosswind.clusters.files.databases import HEADER
 from crosswind.clusters.machine import process_tree
@@ -112,10 +113,12 @@ class Shell:
                     f"{self._file.path}: prepare: {ended}: {_last(errors) or 'it printed no error'}"
                 )
 
+    @waiting_for("the recorded command to end")
     def record(
         self, app: App, command: Sequence[str], env: Mapping[str, str], fronts: Mapping[str, str]
     ) -> int | None:
         """Run the recorded command on our terminal, and return its exit code. fronts: {role: recorder's address}"""
+        log_command("recording", command)
         if not self._confinement:
             return run(command, env, Path.cwd())
         sandbox = self._confinement.sandbox(app.directory)
@@ -162,7 +165,12 @@ class Shell:
 
         The output goes to temporary files, since a pipe would stay open as long as any child process lives.
         """
-        with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as errors:
+        log.info("%s: running %s", program, script)
+        with (
+            waiting_for(f"{program} to end"),
+            tempfile.TemporaryFile() as output,
+            tempfile.TemporaryFile() as errors,
+        ):
             command, env, directory = ["bash", "-ec", script], self.variables(app), self.directory(app)
             if self._confinement:
                 sandbox = self._confinement.sandbox(app.directory)

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 
+from crosswind._log import waiting_for
 from crosswind.harness.explore.judgement.actions import Action, Answer, Case, Reply, Rules, folder
 from crosswind.harness.explore.judgement.comparison import Comparison
 from crosswind.harness.explore.judgement.file_noise import FileNoise, of_files
@@ -109,6 +110,7 @@ class Bench:
         return self.stores.read()
 
     @timed("waits")
+    @waiting_for("the idle application to show its background work")
     def watch_idle(self, start: Snapshot | None, after: Action | None = None) -> bool:
         """Learn what changes without a request. Return False if that was watched before.
 
@@ -199,6 +201,7 @@ class Bench:
         self.recovery.resets += 1
 
     @timed("restarts")
+    @waiting_for("the services to restart")
     def restart(self, names: Sequence[str]) -> None:
         if names:
             with self.app.killed(*names):
@@ -244,6 +247,7 @@ class Bench:
         return [*{it.exchange: it.label for it in own if it.exchange in asked}.values()]
 
     @timed("waits")
+    @waiting_for("the application to finish its work")
     def settle(
         self, patience: Callable[[State], float | None], within_s: float = 0.0, action: str = ""
     ) -> State:

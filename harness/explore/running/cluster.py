@@ -6,6 +6,7 @@ import contextlib
 import time
 from collections.abc import Callable, Iterable, Iterator
 
+from crosswind._log import waiting_for
 from crosswind.clusters.errors import ClusterError
 from crosswind.clusters.machine.addresses import Pair
 from crosswind.harness.errors import PlanError
@@ -41,6 +42,7 @@ class Cluster:
         self.strangers: dict[Pair, None] = {}
 
     @timed("starts")
+    @waiting_for("the cluster to start")
     def start(self) -> None:
         """Replace the current copy, if there is one, by a fresh one."""
         self.end()

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from crosswind.clusters.machine.scratch import temporary
 from crosswind.clusters.user.decryption import NotDecrypted
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.explore.running.stopwatch import timed
 from crosswind.harness.explore.search.stopping import AT_CTRL_C, Limits, Stopped, note_stop
+from crosswind.harness.hang_report import answering_sigquit
+from crosswind.harness.log import kept_in
 from crosswind.harness.scripted import Crashed, NoEffect
 from crosswind.reports.exploration.page import EXPLORATIONS, write_report
 from crosswind.reports.exploration.result import Exploration
@@ -43,8 +47,10 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
     """Write the report when the `with` block ends, even after an error. After Ctrl-C, also print the summary."""
     began_s, parent = time.monotonic(), Path.cwd() / EXPLORATIONS
     has_failed = False
+    # The report's directory is made only at the end, so the log begins elsewhere.
+    log_directory = temporary()
     try:
-        with timed("the rest", result.seconds_of):
+        with answering_sigquit(), kept_in(Path(log_directory.name)), timed("the rest", result.seconds_of):
             yield
     except NotDecrypted as error:
         raise error.with_traceback(None) from None
@@ -56,8 +62,11 @@ def reporting(result: Exploration, summary: Callable[[], str]) -> Iterator[None]
         if result.finished or result.stopped or result.trials or result.baseline.error:
             try:
                 result.report = write_report(result, parent)
+                for log_file in Path(log_directory.name).iterdir():
+                    shutil.copy(log_file, result.report.parent)
             except OSError as error:
                 print(f"The report could not be written: {error}", file=sys.stderr)
+        log_directory.cleanup()
         if has_failed and result.failures:  # a late error must not hide what was found
             print(summary(), flush=True)
         if result.stopped == AT_CTRL_C:

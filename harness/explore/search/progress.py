@@ -9,6 +9,7 @@ import threading
 import time
 from typing import TextIO
 
+from crosswind._log import log
 from crosswind.checkers.words import count
 from crosswind.harness.defaults import SESSION
 from crosswind.harness.explore.search.stopping import Limits
@@ -69,6 +70,7 @@ class Progress:
     def show(self, what: str) -> None:
         """Show the work under way, whatever the limits are."""
         self._doing = f"{self.case}: {what}" if self.case else what
+        log.info("%s", self._doing)
         counts = f"{len(self._result.trials)}/{self.total}, {len(self._result.failures)} failed: "
         status = f"{counts if self.total else ''}{visible(self._doing)}"
         self._show(f" {status}")
@@ -81,6 +83,7 @@ class Progress:
 
     def done(self, trial: Trial) -> None:
         """Print the result line of a finished trial. A failure reaches the terminal even if pytest captures output."""
+        log.info("trial ended: %s", text.line(trial))
         if not self._lists_trials:
             return
         self.say(line := f"[{len(self._result.trials)}/{self.total}] {text.line(trial)}")

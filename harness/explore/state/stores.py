@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Self
 from urllib.parse import unquote
 
+from crosswind._log import log, waiting_for
 from crosswind.clusters.container import holders
 from crosswind.clusters.container.compose_services import Stack
 from crosswind.clusters.user.backends.stack import StackCluster
@@ -273,9 +274,10 @@ class Stores:
 
     def reset(self, snapshot: Snapshot | None = None) -> None:
         """Restore a snapshot, by default the initial contents. Connections stay open, and sequences are not reset."""
+        log.info("resetting the stores")
         self._origin = snapshot or self.start
         for (name, tracker), wanted in zip(self._trackers, self._origin.deltas, strict=True):
-            with _named(name):
+            with _named(name), waiting_for(f"the reset of {name}"):
                 tracker.restore(wanted)
 
     def verify(self, *, will_repeat: bool = False) -> list[str]:
