@@ -1,4 +1,4 @@
-"""The files, names of findings and lines of trials that `crosswind explore` of a6a770b left to its users."""
+"""The files, names of findings and lines of trials that `crosswind explore` of earlier releases left to its users."""
 
 import json
 import os
@@ -12,16 +12,21 @@ from pathlib import Path
 import pytest
 
 from crosswind.harness.cli import main
+from crosswind.reports.exploration.baseline import Baseline
 from crosswind.reports.exploration.result import Point
 from tests.systems.compose.images import stand_in
 
 
 @pytest.fixture
 def stored(tmp_path):
-    with tarfile.open(Path(__file__).with_name("a6a770b.tar.xz")) as archive:
+    return unpacked("a6a770b", tmp_path)
+
+
+def unpacked(release, folder):
+    with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
-    return tmp_path
+        archive.extractall(folder)
+    return folder
 
 
 def explore_again(project, *arguments, code, **env):
@@ -39,8 +44,11 @@ def explore_again(project, *arguments, code, **env):
     return names
 
 
-@pytest.mark.parametrize("project", ["shop", "stack"])
-def test_an_exploration_opens(stored, project, capsys):
+@pytest.mark.parametrize(
+    ("release", "project"), [("a6a770b", "shop"), ("a6a770b", "stack"), ("94cec149", "shop")]
+)
+def test_an_exploration_opens(tmp_path, release, project, capsys):
+    stored = unpacked(release, tmp_path)
     assert main(["report", "--no-browser", str(stored / project / "explored")]) == 0
     assert capsys.readouterr().out.endswith("explored/report.html\n")
 
@@ -51,6 +59,29 @@ def test_known_findings_keep_their_names_and_fail_nothing(stored):
     flags = ("--faults=lose-request,lose-reply", "--only=SET|POST /charges")
     names = explore_again(stored / "shop", "app.toml", *cases, *flags, code=0)
     assert names == {*tomllib.loads((stored / "shop/app.toml").read_text())["known"]}
+
+
+def test_a_baseline_of_94cec149_opens_whole(tmp_path):
+    path = unpacked("94cec149", tmp_path) / "shop/crosswind-baseline.toml"
+    stored_entries = tomllib.loads(path.read_text())
+    Baseline.read(path).write()
+    assert len(stored_entries) == 5
+    assert tomllib.loads(path.read_text()) == stored_entries
+
+
+@pytest.mark.long
+@pytest.mark.systems
+def test_a_baseline_of_94cec149_still_accepts_its_findings(tmp_path):
+    project = unpacked("94cec149", tmp_path) / "shop"
+    # The stored port is also that of the shop of a6a770b, whose test may run at the same time.
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = str(free.getsockname()[1])
+    for file in (project / "app.toml", project / "shop.py"):
+        file.write_text(file.read_text().replace("18466", port))
+    cases = ("pay", "note", "book", "join", "visit+visit")
+    flags = ("--faults=lose-request,lose-reply", "--only=SET|POST /charges")
+    names = explore_again(project, "app.toml", *cases, *flags, "--baseline=crosswind-baseline.toml", code=0)
+    assert len(names) == 5
 
 
 @pytest.mark.long

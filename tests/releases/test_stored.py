@@ -28,6 +28,7 @@ from tests.control_plane.test_one_node import ELEMENTS, read_all
 
 RELEASES = ("e97c215", "6d11ad9")
 HUNT = "reports/hunts/20261226T084637Z-mydb-Forgets-s1"
+HUNT_OF_94CEC149 = "reports/hunts/20261228T072835Z-mydb-Forgets-s1"
 # {run: the exit code of its verdict}
 RUNS = {
     "e97c215/runs/passed": 0,
@@ -40,6 +41,8 @@ RUNS = {
     "48d5406/runs/shared": 0,
     f"48d5406/{HUNT}/run-2": 1,
     f"48d5406/{HUNT}/run-4": 1,
+    "94cec149/runs/simulated": 0,
+    f"94cec149/{HUNT_OF_94CEC149}/run-2": 1,
 }
 # {a checker of e97c215: the one that does its job now}
 REPLACED = {"list-append": "linearizability"}
@@ -48,7 +51,7 @@ REPLACED = {"list-append": "linearizability"}
 @pytest.fixture
 def stored(tmp_path, monkeypatch, request):
     """Unpack the release that the test's name has, or else all."""
-    releases = (*RELEASES, "0d0e308", "48d5406")
+    releases = (*RELEASES, "0d0e308", "48d5406", "94cec149")
     for release in [it for it in releases if it in request.node.name] or releases:
         with tarfile.open(Path(__file__).with_name(f"{release}.tar.xz")) as archive:
             archive.extraction_filter = getattr(tarfile, "data_filter", None)
@@ -74,7 +77,9 @@ def test_a_run_opens_whole_with_the_same_verdicts(stored, name):
     assert all(was.checker in page for was in run.verdicts)
 
 
-@pytest.mark.parametrize("name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406"))])
+@pytest.mark.parametrize(
+    "name", [name for name in RUNS if name.startswith(("6d11ad9", "48d5406", "94cec149"))]
+)
 def test_a_schedule_keeps_its_steps(stored, name):
     path = stored / name
     was = load(path).meta["schedule"]
@@ -122,6 +127,19 @@ def test_a_hunt_opens_whole_and_keeps_its_findings(stored, monkeypatch, capsys):
     said = capsys.readouterr().out
     assert "2 findings in 4 runs" in said
     assert "\nlost-write/kill+pause\n" in said and "\nnot-linearizable/kill+pause\n" in said
+
+
+def test_a_hunt_of_94cec149_opens_whole(stored):
+    directory = stored / "94cec149" / HUNT_OF_94CEC149
+    options, outcomes = journal.read(directory)
+    lines = (directory / "hunt.jsonl").read_text().splitlines()
+    for now, was in zip([options, *outcomes], lines, strict=True):
+        assert is_within(json.loads(was), json.loads(msgspec.json.encode(now))), was
+
+
+def test_a_simulated_run_of_94cec149_takes_the_same_steps(stored, capsys):
+    main(["replay", "94cec149/runs/simulated"])
+    assert "same trace, verdict yes" in capsys.readouterr().out
 
 
 def is_within(was, now):
