@@ -510,6 +510,10 @@ def new_cluster(
 
 def _names(system: Description, nodes: int) -> tuple[str, ...]:
     """Return the node names that the system lists, or else `nodes` default names such as "node-1"."""
+    if isinstance(system.nodes, int):
+        raise PlanError(
+            f"nodes is {system.nodes!r}; expected their names. To choose their number, use --nodes"
+        )
     usual = (f"node-{number + 1}" for number in range(max(1, min(nodes, MOST_OF_A_ROLE))))
     return tuple(usual if system.nodes is None else system.nodes)
 

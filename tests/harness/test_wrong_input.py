@@ -110,3 +110,18 @@ def test_a_switch_of_a_step_is_off_by_default(nemesis, switch):
 def test_the_docs_name_every_option_of_a_step():
     pages = "".join((ROOT / "docs" / page).read_text() for page in ("schedules.md", "crash-points.md"))
     assert not {name for nemesis in NEMESES.values() for name in nemesis.options if f"`{name}`" not in pages}
+
+
+def test_a_number_of_nodes_in_a_class_points_to_the_flag():
+    class Counted:
+        nodes = 3
+
+        class Client:
+            def read(self, key): ...
+            def write(self, key, value): ...
+
+        def start(self, node, nodes):
+            return ["true"]
+
+    with pytest.raises(crosswind.PlanError, match=r"nodes is 3; .* use --nodes"):
+        crosswind.run(Counted, workload="register")
