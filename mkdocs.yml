@@ -69,6 +69,7 @@ nav:
       - docs/disk-calls.md
       - docs/crash-points.md
       - docs/power-loss.md
+      - docs/debug-log.md
       - docs/node-logs.md
       - docs/by-hand.md
       - docs/dev-container.md

@@ -6,6 +6,7 @@ DEBUG adds each wait. harness/log.py sends the records to the terminal and to fi
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import shlex
 import sys
@@ -52,10 +53,15 @@ def log_command(owner: str, command: Iterable[object]) -> None:
 
 @dataclass(frozen=True, eq=False)
 class Wait:
-    """A wait that has not ended yet. started_s: by `time.monotonic`"""
+    """A wait that has not ended yet.
+
+    started_s: by `time.monotonic`
+    loop:      the event loop of the task that waits, or None if a plain thread waits
+    """
 
     what: str
     started_s: float
+    loop: asyncio.AbstractEventLoop | None
 
 
 _open_waits: set[Wait] = set()
@@ -67,7 +73,7 @@ def waiting_for(what: str) -> Iterator[None]:
 
     what: completes the sentence "waiting for …", such as "a leader"
     """
-    wait = Wait(what, time.monotonic())
+    wait = Wait(what, time.monotonic(), _running_loop())
     _open_waits.add(wait)
     log.debug("waiting for %s", what)
     try:
@@ -75,6 +81,13 @@ def waiting_for(what: str) -> Iterator[None]:
     finally:
         _open_waits.discard(wait)
         log.debug("waited %.3f s for %s", time.monotonic() - wait.started_s, what)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
 
 
 def open_waits() -> list[Wait]:

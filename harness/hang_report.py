@@ -72,14 +72,18 @@ def report(interrupted_frame: FrameType | None = None) -> str:
     interrupted_frame: where this thread was when the signal came
     """
     # Every command installs the handler, and few ever call it, so these imports wait until now.
+    import asyncio
     import traceback
 
     from crosswind._log import open_waits, without_secrets
 
+    waits = open_waits()
     lines = [f"\ncrosswind: stacks of process {os.getpid()}"]
-    for task in _tasks():
-        lines.append(f"task {task.get_name()}:")
-        lines += _formatted(_frames_of_task(task))
+    # A run's event loop has a thread of its own, so it is found through the tasks that wait in it.
+    for loop in {wait.loop for wait in waits if wait.loop is not None}:
+        for task in asyncio.all_tasks(loop):
+            lines.append(f"task {task.get_name()}:")
+            lines += _formatted(_frames_of_task(task))
 
     innermost_frames = sys._current_frames()
     if interrupted_frame is not None:
@@ -90,23 +94,12 @@ def report(interrupted_frame: FrameType | None = None) -> str:
             frames = [frame for frame, _ in traceback.walk_stack(innermost_frames[thread.ident])]
             lines += _formatted(frames[::-1])
 
-    waits = open_waits()
     if not waits:
         lines.append(f"crosswind: process {os.getpid()} is in no wait that has a name; see its stacks above")
     for wait in waits:
         waited_s = time.monotonic() - wait.started_s
         lines.append(f"crosswind: process {os.getpid()} has waited {waited_s:.1f} s for {wait.what}")
     return without_secrets("\n".join(lines)) + "\n"
-
-
-def _tasks() -> set[asyncio.Task[object]]:
-    """Return the tasks of the event loop that runs in this thread, if there is one."""
-    import asyncio
-
-    try:
-        return asyncio.all_tasks()
-    except RuntimeError:
-        return set()
 
 
 def _frames_of_task(task: asyncio.Task[object]) -> list[FrameType]:

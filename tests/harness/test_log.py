@@ -11,16 +11,18 @@ import pytest
 
 import crosswind
 from crosswind._log import log, log_command, open_waits, waiting_for
+from crosswind.clusters.netns.hosts import probe
 from crosswind.harness import log as harness_log
 from crosswind.harness.log import kept_in
 from crosswind.reports.secrets import learn_settings
-from tests.required import require
+from tests.required import lacking
 
 SIMULATED = ("--workload=register", "--nemesis=kill", "--cluster=simulator", "--seed=1", "--time-limit=8s")
 NEVER_READY = """
 class Sleeper:
     network = {network!r}
-    nodes = 1
+    nodes = ("node-1",)
+    ports = {{"client": 7000}}
     start_s = 600
     password = "swordfish-42"
 
@@ -119,8 +121,8 @@ def read_until(process, wanted):
 @pytest.mark.slow
 @pytest.mark.parametrize(("command", "network"), [("run", "proxies"), ("run", "hosts"), ("hunt", "proxies")])
 def test_sigquit_names_the_wait_of_a_run_that_hangs(command, network):
-    if network == "hosts":
-        require("hosts")
+    if network == "hosts" and (reason := probe.refusal()):
+        lacking("hosts", "hosts", reason)
     Path("sleeper.py").write_text(NEVER_READY.format(network=network))
     flags = ["-vv", "--system=sleeper.py", "--workload=register", "--nemesis=kill"]
     with subprocess.Popen(
