@@ -139,7 +139,8 @@ def test_sigquit_names_the_wait_of_a_run_that_hangs(command, network):
         finally:
             process.send_signal(signal.SIGINT)
             process.communicate()
-    assert "in _retry" in report
+    assert "\ntask " in report
+    assert "in run_on_this_host" in report
     assert "sh -c 'sleep 600' '***'" in output
     logs = [file.read_text() for file in Path("reports").glob("*/*/debug.log")]
     assert any("sleep 600" in text for text in logs)
