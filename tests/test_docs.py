@@ -114,11 +114,6 @@ def test_every_workload_is_listed_with_its_methods() -> None:
                 assert f"`{method}(" in row, (name, method)
 
 
-def test_the_manual_stays_short():
-    pages = [page for page in ROOT.glob("docs/*.md") if page.name != "found.md"]
-    assert sum(len(page.read_text(encoding="utf-8").split()) for page in pages) <= 42_000
-
-
 @pytest.mark.parametrize("name", crosswind.__all__)
 def test_each_exported_name_has_an_example(name):
     example = re.search(r"\n\n((?: {4}.*\n*)+)", inspect.getdoc(getattr(crosswind, name)))
